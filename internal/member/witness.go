@@ -27,17 +27,14 @@ func (n *Node) lookAtWitness() {
 	}
 }
 
-var (
-	errNoRegister  = errors.New("the cell has a witness, and this node does not know its register; start it with the Witness of the other node")
-	errWitnessLate = errors.New("it gets its vote when both nodes are there and have everything")
-)
+var errWitnessLate = errors.New("it gets its vote when both nodes are there and have everything")
 
 // Witness is what this node knows of the cell's witness: whether it has a vote, what the register said, and what is wrong with it.
 func (n *Node) Witness() (votes bool, v witness.View, trouble error) {
 	id, others := witness.In(n.servers(), n.server)
 	if n.opts.Witness == nil {
 		if id != "" {
-			trouble = errNoRegister
+			trouble = witness.ErrNoRegister
 		}
 		return id != "", v, trouble
 	}

@@ -173,13 +173,10 @@ func (t *Term) found() error {
 		if id != "" || len(others) != 1 {
 			return nil, nil
 		}
+		// If it answers in this term, no other leader has been elected, whose witness this would spoil.
 		p, silent := n.Peers.Progress(others[0])
 		if p.Own == 0 || silent > n.HeartbeatTimeout {
 			return nil, errOtherAway
-		}
-		// A leader that was replaced must not spoil what its successor has written.
-		if err := t.confirmer.confirm(t.ctx); err != nil {
-			return nil, err
 		}
 		holders := append(others, n.Server)
 		slices.Sort(holders)

@@ -3,7 +3,6 @@ package transport
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"time"
 
@@ -15,8 +14,6 @@ import (
 
 // raft takes the witness for a voter like others. What it asks is answered here, and nothing is ever dialled for it.
 
-var errNoRegister = errors.New("the cell has a witness, and this node has none: open it with the Witness of the others")
-
 // refusedLong is for how long the other node may refuse its vote until the witness is asked all the same. A leader that is well, and is not
 // heard here, goes on alone long before that. One whose disk hangs does not, and refuses for ever.
 const refusedLong = time.Second
@@ -26,7 +23,7 @@ const refusedLong = time.Second
 func (t *Transport) witnessVote(id raft.ServerID, term uint64) (granted bool, newer uint64, err error) {
 	v := t.c.Witness
 	if v == nil {
-		return false, 0, errNoRegister
+		return false, 0, witness.ErrNoRegister
 	}
 	if t.rests() {
 		return false, 0, errRests
@@ -62,7 +59,7 @@ func (t *Transport) witnessVote(id raft.ServerID, term uint64) (granted bool, ne
 			return false, 0, t.ctx.Err()
 		}
 	}
-	if barred := t.barred.Load(); barred != 0 && time.Since(time.Unix(0, barred)) < barredFor && t.raft().LastContact().UnixNano() < barred {
+	if barred := t.barred.Load(); barred != 0 && !v.Alone(id, term) && time.Since(time.Unix(0, barred)) < barredFor && t.raft().LastContact().UnixNano() < barred {
 		return false, 0, nil
 	}
 	granted, newer, err = v.Claim(t.ctx, id, t.Server(), term, false)
@@ -101,7 +98,7 @@ func (t *Transport) Progress(id raft.ServerID) (p witness.Progress, silent time.
 		p = witness.Progress{Match: g.match, Own: g.own}
 	}
 	silent = min(silent, time.Since(g.heard))
-	if waits := time.Since(g.owed); !g.owed.IsZero() && waits > takesMost*t.c.Heartbeat {
+	if waits := time.Since(g.owed); g.term == term && !g.owed.IsZero() && waits > takesMost*t.c.Heartbeat {
 		silent = max(silent, waits)
 	}
 	return p, silent

@@ -221,3 +221,25 @@ func TestWitnessVote(t *testing.T) {
 		}
 	})
 }
+
+// The other node answers and refuses its vote, again and again: its disk hangs, perhaps, and it will never lead. Then the witness is asked.
+func TestWitnessOfARefusal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		x, _, id, _ := withWitness(t)
+		defer x.Close()
+		for began := time.Now(); ; time.Sleep(testHeartbeat) {
+			x.answered(nil, false)
+			granted, _, err := x.witnessVote(id, 4)
+			if err != nil {
+				t.Fatal(err)
+			}
+			long := time.Since(began) >= max(refusedLong, 5*testHeartbeat)
+			if granted != long {
+				t.Fatalf("after %v: %v", time.Since(began), granted)
+			}
+			if granted {
+				return
+			}
+		}
+	})
+}

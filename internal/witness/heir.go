@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/chubbygo/chubby/internal/fault"
+	"github.com/chubbygo/chubby/internal/register"
 )
 
 // A cell that has lost a node for good can begin anew with the other one (Recover). That one may be the node that was away while the
@@ -18,7 +19,7 @@ import (
 
 // Inherits returns nil if the node self has everything that the witness of its cell acknowledged, or if that had no part in the cell. c is
 // the cell's configuration as that node has it. Without a register nobody can tell.
-func Inherits(ctx context.Context, r Register, self raft.ServerID, c raft.Configuration) error {
+func Inherits(ctx context.Context, r register.Register, self raft.ServerID, c raft.Configuration) error {
 	_, _, err := will(ctx, r, self, c)
 	return err
 }
@@ -27,7 +28,7 @@ func Inherits(ctx context.Context, r Register, self raft.ServerID, c raft.Config
 // it. If the node then does not become the heir, and both nodes of the old cell run, they make a new witness of the register.
 //
 // With lose the node inherits whatever it lacks, and whether the register answers or not.
-func Inherit(ctx context.Context, r Register, self raft.ServerID, c raft.Configuration, lose bool) error {
+func Inherit(ctx context.Context, r register.Register, self raft.ServerID, c raft.Configuration, lose bool) error {
 	n, version, err := will(ctx, r, self, c)
 	switch {
 	case err != nil && !lose:
@@ -51,7 +52,7 @@ func Inherit(ctx context.Context, r Register, self raft.ServerID, c raft.Configu
 }
 
 // will gives what stands in the register, nothing if that is not about this cell.
-func will(ctx context.Context, r Register, self raft.ServerID, c raft.Configuration) (n note, version string, err error) {
+func will(ctx context.Context, r register.Register, self raft.ServerID, c raft.Configuration) (n note, version string, err error) {
 	third, others := In(c, self)
 	switch {
 	case len(others) != 1, r == nil && third == "": // it had no vote, or was not needed

@@ -15,12 +15,6 @@ import (
 	"github.com/chubbygo/chubby/internal/register"
 )
 
-// Register is chubby.Witness.
-type Register interface {
-	Load(ctx context.Context) (value []byte, version string, err error)
-	Swap(ctx context.Context, version string, value []byte) error
-}
-
 // prefix begins the server id of a witness. Those of nodes have a dot in them, and it has none.
 const prefix = "witness/"
 
@@ -41,6 +35,8 @@ const (
 const valueMost = 4 << 10
 
 var (
+	// ErrNoRegister means that a cell has a witness, and this node was opened without Options.Witness.
+	ErrNoRegister = errors.New("the cell has a witness, and this node does not know its register; start it with the Witness of the other node")
 	// ErrOther means that what the register has is of another witness, of another cell, or nothing.
 	ErrOther = errors.New("the register has another value than the cell's witness")
 	// ErrTaken means that the register was used for something else before this cell came.
@@ -74,7 +70,7 @@ func (n *note) seenBy(self raft.ServerID) Seen {
 
 // Voter is the witness as one node knows it. It is safe for concurrent use.
 type Voter struct {
-	register Register
+	register prompt
 	turn     chan struct{} // cap 1: held by who asks the register
 
 	// With turn held.
@@ -113,11 +109,11 @@ func (v View) Alone() raft.ServerID {
 }
 
 // New makes one; a nil register gives nil.
-func New(r Register) *Voter {
+func New(r register.Register) *Voter {
 	if r == nil {
 		return nil
 	}
-	return &Voter{register: r, turn: make(chan struct{}, 1)}
+	return &Voter{register: newPrompt(r), turn: make(chan struct{}, 1)}
 }
 
 // View gives what is known of the register.

@@ -1,0 +1,50 @@
+package witness
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// deaf is a register that does not notice when its caller has given up.
+type deaf struct {
+	slot
+	shut chan struct{}
+}
+
+func (d *deaf) Load(ctx context.Context) ([]byte, string, error) {
+	<-d.shut
+	return d.slot.Load(ctx)
+}
+
+// A register that hangs holds up nobody for longer than he wants to wait, however often it is asked.
+func TestRegisterHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &deaf{shut: make(chan struct{})}
+		v := New(d)
+		look := func(patience time.Duration) (took time.Duration, err error) {
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			defer cancel()
+			start := time.Now()
+			err = v.Look(ctx, "witness/x")
+			return time.Since(start), err
+		}
+		for i := range 2 * callsMost {
+			if took, err := look(time.Second); !errors.Is(err, errHangs) || took > time.Second+callGrace {
+				t.Errorf("call %d: %v after %v", i, err, took)
+			}
+		}
+		go look(time.Minute)
+		synctest.Wait()
+		if took, err := look(time.Minute); !errors.Is(err, errBusy) || took > turnTime {
+			t.Errorf("while another one asks: %v after %v", err, took)
+		}
+		close(d.shut)
+		synctest.Wait()
+		if _, err := look(time.Second); !errors.Is(err, ErrOther) {
+			t.Errorf("when it answers again: %v", err)
+		}
+	})
+}
