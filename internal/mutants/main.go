@@ -1,4 +1,4 @@
-// Command mutants plants the bugs of README.md and the lists beside it into the source, one at a time, and reports which
+// Command mutants plants the bugs of the lists in this folder into the source, one at a time, and reports which
 // of them the tests named there find. Run it at the module's root:
 //
 //	go run ./internal/mutants [-run regexp] [-v]
@@ -191,6 +191,9 @@ func readLists() ([]mutant, error) {
 	}
 	var all []mutant
 	for _, f := range files {
+		if f.Name() == "README.md" {
+			continue
+		}
 		text, err := lists.ReadFile(f.Name())
 		if err != nil {
 			return nil, err
