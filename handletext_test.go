@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/chubbygo/chubby/internal/frugal"
+	"github.com/chubbygo/chubby/internal/allocs"
 )
 
 // FuzzHandleText: a text is refused as ErrBadHandle, or it is the one form of what it says.
@@ -19,7 +19,7 @@ func FuzzHandleText(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		defer frugal.Watch(t)()
+		defer allocs.Watch(t)()
 		h, err := parseHandleText(text)
 		switch {
 		case err != nil && !errors.Is(err, ErrBadHandle):

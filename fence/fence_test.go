@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/chubbygo/chubby/fence"
-	"github.com/chubbygo/chubby/internal/frugal"
+	"github.com/chubbygo/chubby/internal/allocs"
 	"github.com/chubbygo/chubby/internal/rule"
 )
 
@@ -284,7 +284,7 @@ func FuzzParse(f *testing.F) {
 		f.Add("", b)
 	}
 	f.Fuzz(func(t *testing.T, text string, b []byte) {
-		defer frugal.Watch(t)()
+		defer allocs.Watch(t)()
 		if s, err := fence.Parse(text); err == nil && s.String() != text {
 			t.Errorf("%q became %q", text, s)
 		} else if err != nil && !errors.Is(err, fence.ErrBadSequencer) {

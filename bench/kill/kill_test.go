@@ -119,22 +119,22 @@ func TestStopwatch(t *testing.T) {
 }
 
 // Two holders at once are found, and a sequencer that does not grow.
-func TestTenures(t *testing.T) {
-	at := func(generation uint64, from, to int64) tenure {
-		return tenure{fence.Sequencer{Cell: "c", Path: tenurePath, Mode: fence.Exclusive, Generation: generation, Epoch: 1}.String(), from, to}
+func TestPeriods(t *testing.T) {
+	at := func(generation uint64, from, to int64) period {
+		return period{fence.Sequencer{Cell: "c", Path: periodPath, Mode: fence.Exclusive, Generation: generation, Epoch: 1}.String(), from, to}
 	}
 	for name, tt := range map[string]struct {
-		list []tenure
+		list []period
 		ok   bool
 	}{
-		"one after the other": {[]tenure{at(3, 20, 30), at(1, 1, 10)}, true},
+		"one after the other": {[]period{at(3, 20, 30), at(1, 1, 10)}, true},
 		"nobody":              {nil, false},
-		"at once":             {[]tenure{at(1, 1, 10), at(2, 5, 6), at(3, 20, 30)}, false},
-		"within a long one":   {[]tenure{at(1, 1, 100), at(2, 101, 102), at(3, 50, 60)}, false},
-		"going back":          {[]tenure{at(2, 1, 10), at(1, 20, 30)}, false},
-		"the same":            {[]tenure{at(2, 1, 10), at(2, 20, 30)}, false},
+		"at once":             {[]period{at(1, 1, 10), at(2, 5, 6), at(3, 20, 30)}, false},
+		"within a long one":   {[]period{at(1, 1, 100), at(2, 101, 102), at(3, 50, 60)}, false},
+		"going back":          {[]period{at(2, 1, 10), at(1, 20, 30)}, false},
+		"the same":            {[]period{at(2, 1, 10), at(2, 20, 30)}, false},
 	} {
-		if err := judgeTenures(tt.list); (err == nil) != tt.ok {
+		if err := judgePeriods(tt.list); (err == nil) != tt.ok {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

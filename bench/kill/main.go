@@ -250,7 +250,7 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 		err = fmt.Errorf("the median time to the next write is %v, more than %v", median, o.target)
 	}
 	if err == nil {
-		fmt.Fprintf(out, "no acknowledged write lost, none applied twice, the lock never held twice in %d times, %d nodes equal\n", len(w.mu.tenures), len(c.ids))
+		fmt.Fprintf(out, "no acknowledged write lost, none applied twice, the lock never held twice in %d times, %d nodes equal\n", len(w.mu.periods), len(c.ids))
 	}
 	return err
 }

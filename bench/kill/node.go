@@ -66,7 +66,7 @@ type response struct {
 	Leader  string // callStatus
 	Term    uint64
 	Entries []entry // callDump, sorted by name
-	Tenure  *tenure // callHold
+	Period  *period // callHold
 }
 
 // outcome is what a caller knows about a call that has ended. An outcome the library may not give, such as ErrExists for
@@ -199,7 +199,7 @@ func answer(ctx context.Context, node *chubby.Node, r request) response {
 	case callCheck:
 		err = node.Check(ctx)
 	case callHold:
-		out.Tenure, err = hold(ctx, node, r.Lease)
+		out.Period, err = hold(ctx, node, r.Lease)
 	default:
 		err = fmt.Errorf("no call %q", r.Call)
 	}

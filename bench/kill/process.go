@@ -56,7 +56,7 @@ func start(cfg nodeConfig, logFile string, in *network, ended func(error)) (*pro
 	if err != nil {
 		return nil, err
 	}
-	leash(p.cmd)
+	dieWithParent(p.cmd)
 	started := make(chan error)
 	p.wg.Go(func() {
 		// The leash is tied to the thread that starts the process, and pulled when that ends.

@@ -7,7 +7,7 @@ import (
 	"os/exec"
 )
 
-func leash(*exec.Cmd) {}
+func dieWithParent(*exec.Cmd) {}
 
 // errNoFreeze keeps a process that stands still from outliving its driver where the kernel does not see to that.
 var errNoFreeze = errors.New("processes are stopped and continued on Linux only; use another -mode")

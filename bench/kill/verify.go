@@ -22,7 +22,7 @@ const (
 // must have stopped and all nodes be ready.
 func (w *writers) verify() (tally, []string) {
 	var bad []string
-	if err := judgeTenures(w.mu.tenures); err != nil {
+	if err := judgePeriods(w.mu.periods); err != nil {
 		bad = append(bad, err.Error())
 	}
 	for _, id := range w.cell.ids {
@@ -106,7 +106,7 @@ func (w *writers) strangers() []string {
 	for _, c := range w.mu.chains {
 		known[c.dir] = true
 	}
-	known[tenurePath] = true
+	known[periodPath] = true
 	parents := []string{"/"}
 	for i := range w.opts.writers {
 		known["/"+writerName(i)] = true
@@ -120,7 +120,7 @@ func (w *writers) strangers() []string {
 				bad = append(bad, err.Error())
 			}
 			for _, e := range entries {
-				if !known[e.Path] || !e.Dir && e.Path != tenurePath {
+				if !known[e.Path] || !e.Dir && e.Path != periodPath {
 					bad = append(bad, fmt.Sprintf("node %s: %s is there, and nobody wrote it", id, e.Path))
 				}
 			}

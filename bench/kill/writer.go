@@ -22,7 +22,7 @@ type writers struct {
 	mu struct {
 		sync.Mutex
 		chains  []*chain // Their contents belong to the writer until wg is done.
-		tenures []tenure
+		periods []period
 	}
 }
 
@@ -56,14 +56,14 @@ func (w *writers) run(ctx context.Context, seed uint64) {
 // hold has a node want the lock until ctx ends. When it fails, a session may have ended or the node may be down, and it wants it again.
 func (w *writers) hold(ctx context.Context, id string) {
 	lease := max(time.Second, 5*w.opts.heartbeat)
-	for pause(ctx, tenureLook) == nil {
+	for pause(ctx, periodLook) == nil {
 		p := w.cell.node(id)
 		if p == nil {
 			continue
 		}
-		if a, err := p.call(request{Call: callHold, Timeout: patience, Lease: lease}); err == nil && a.Tenure != nil {
+		if a, err := p.call(request{Call: callHold, Timeout: patience, Lease: lease}); err == nil && a.Period != nil {
 			w.mu.Lock()
-			w.mu.tenures = append(w.mu.tenures, *a.Tenure)
+			w.mu.periods = append(w.mu.periods, *a.Period)
 			w.mu.Unlock()
 		}
 	}

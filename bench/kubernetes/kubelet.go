@@ -25,11 +25,11 @@ import (
 // kubelet is that of all nodes: it starts a process for each pod that the scheduler has given to one, probes it, reports it, and
 // ends it when the pod is deleted.
 type kubelet struct {
-	api    *api
-	dir    string
-	image  map[string]string // the files of /bin, by name
-	entry  string            // the image's entry point
-	reigns *reigns
+	api     *api
+	dir     string
+	image   map[string]string // the files of /bin, by name
+	entry   string            // the image's entry point
+	periods *periods
 
 	wg sync.WaitGroup
 
@@ -348,11 +348,11 @@ func (p *pod) start(restarts int) (cmd *exec.Cmd, exited chan struct{}, err erro
 	p.kubelet.wg.Go(func() {
 		defer close(exited)
 		for lines := bufio.NewScanner(r); lines.Scan(); {
-			p.kubelet.reigns.heard(name, lines.Text())
+			p.kubelet.periods.heard(name, lines.Text())
 		}
 		r.Close()
 		_ = cmd.Wait()
-		p.kubelet.reigns.died(name)
+		p.kubelet.periods.died(name)
 	})
 	return cmd, exited, nil
 }

@@ -164,7 +164,7 @@ func inside(ctx context.Context) error {
 	if c.api, err = startControl(ctx, &c.wg, bin, c.dir); err != nil {
 		return err
 	}
-	c.kubelet = &kubelet{api: c.api, dir: c.dir, reigns: &c.reigns, pods: make(map[string]*pod),
+	c.kubelet = &kubelet{api: c.api, dir: c.dir, periods: &c.periods, pods: make(map[string]*pod),
 		image: map[string]string{"chubby": filepath.Join(c.dir, "chubby"), serviceName: self, workerName: self}}
 	if err := c.prepare(ctx, o.cache); err != nil {
 		return err

@@ -24,7 +24,7 @@ import (
 type cluster struct {
 	api     *api
 	kubelet *kubelet
-	reigns  reigns
+	periods periods
 	dir     string
 	wg      sync.WaitGroup // of all that ends with the run's context
 
@@ -149,10 +149,10 @@ func (c *cluster) step(ctx context.Context, what string, do func(*cluster, conte
 	}
 	ready := now() - began
 	var leader string
-	if err := await(ctx, "a leader", func() (err error) { leader, err = c.reigns.leader(); return err }); err != nil {
+	if err := await(ctx, "a leader", func() (err error) { leader, err = c.periods.leader(); return err }); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
-	leaders, longest, err := c.reigns.since(began)
+	leaders, longest, err := c.periods.since(began)
 	fmt.Printf("  %-7s ready after %5.1f s; %d led, at last %s; longest time without a leader %.2f s\n",
 		what+":", ready.Seconds(), leaders, leader, longest.Seconds())
 	if err := errors.Join(err, c.write(ctx)); err != nil {
@@ -206,7 +206,7 @@ func (c *cluster) pods(ctx context.Context) ([]podObject, error) {
 	if err := c.api.get(ctx, defaultObjects+"/pods?labelSelector=app", &list); err != nil {
 		return nil, err
 	}
-	leader, _ := c.reigns.leader()
+	leader, _ := c.periods.leader()
 	slices.SortStableFunc(list.Items, func(a, b podObject) int {
 		switch leader {
 		case a.Metadata.Name:
@@ -368,7 +368,7 @@ func (c *cluster) clear(ctx context.Context) error {
 		}
 	}
 	return await(ctx, "the end of the workers", func() error {
-		if leader, err := c.reigns.leader(); err == nil {
+		if leader, err := c.periods.leader(); err == nil {
 			return fmt.Errorf("%s still leads", leader)
 		}
 		return nil

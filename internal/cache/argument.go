@@ -7,7 +7,7 @@ package cache
 // A dialled Client with DialOptions.CacheBytes keeps contents, absence and Stat of files in its own memory
 // (cache.Store), and answers Get and Stat of what is there without asking anybody (Chubby §2.7). Such a Get is still
 // linearizable: before anybody changes an entry, the cell leader has every cache drop it. internal/cache is the
-// protocol, pure; caches.go and admit.go in internal/reign are its places in the cell leader, internal/nearcache is that of
+// protocol, pure; caches.go and admit.go in internal/leadership are its places in the cell leader, internal/nearcache is that of
 // who reads.
 //
 //   1. Client.cached finds nothing in the store and asks the cell leader, on the stream to that member, for a fill
@@ -97,16 +97,16 @@ package cache
 //
 // A member with Options.CacheBytes does the same while another one leads (localCache in internal/member). Three things differ.
 //
-// Leases. A member has no session for this. Its lease is truce.Lease, at most 150 ms, from the sending of its wish, and the
-// leader waits for truce.Time of that, which is longer by any two clocks within 1 % of real time. It is granted only if a
-// confirm round that began after the receipt brought a truce: a majority of the voters promised to elect nobody before it is
-// over (internal/truce). So when a leader of a later term is elected, nothing that a former one let members keep stands any more,
+// Leases. A member has no session for this. Its lease is readlease.Lease, at most 150 ms, from the sending of its wish, and the
+// leader waits for readlease.Time of that, which is longer by any two clocks within 1 % of real time. It is granted only if a
+// confirm round that began after the receipt brought a read lease: a majority of the voters promised to elect nobody before it is
+// over (internal/readlease). So when a leader of a later term is elected, nothing that a former one let members keep stands any more,
 // and the new one waits for no member (AwaitFlush names sessions only). That replaces "Terms after" above.
 //
-// Who hands over gives the truces up before they end. First it grants no member anything any more (Term.leasing, looked at in the
+// Who hands over gives the read leases up before they end. First it grants no member anything any more (Term.leasing, looked at in the
 // step that builds the answer), then it has all members drop everything (Registry.EmptyMembers), and only then the voters are
 // released. An answer to a wish from before that finds its registration gone (Registry.Stands), also when the leader stays after
-// all and the truce that backs it is over. If it renews a lease, that is shorter than those of what is registered afterwards,
+// all and the read lease that backs it is over. If it renews a lease, that is shorter than those of what is registered afterwards,
 // since leases count from the sending.
 //
 // Contents do not travel. The leader's answer to a fill names a commit index noted after the registration, and the member

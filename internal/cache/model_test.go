@@ -101,18 +101,18 @@ type world struct {
 	failure string
 	tally   tally
 
-	version map[string]int    // of what is at each path; 0 = nothing ever was
-	states  []map[string]int  // version after each change
-	truce   time.Duration     // nobody is elected before
-	owner   map[string]uint64 // who takes it along
-	ended   map[uint64]bool
-	leaders []*leader  // the last one leads
-	members [3]*leader // the last leadership of each
-	clients []*modelClient
-	paths   []string
-	at      int           // which member leads
-	slow    int           // one in so many messages is late
-	busy    time.Duration // longest pause between writes
+	version   map[string]int    // of what is at each path; 0 = nothing ever was
+	states    []map[string]int  // version after each change
+	readLease time.Duration     // nobody is elected before
+	owner     map[string]uint64 // who takes it along
+	ended     map[uint64]bool
+	leaders   []*leader  // the last one leads
+	members   [3]*leader // the last leadership of each
+	clients   []*modelClient
+	paths     []string
+	at        int           // which member leads
+	slow      int           // one in so many messages is late
+	busy      time.Duration // longest pause between writes
 }
 
 type leader struct {
@@ -123,13 +123,13 @@ type leader struct {
 	clock   skewed
 	term    uint64
 	deposed time.Duration // 0 = not
-	held    map[*Touch]*proposal
+	held    map[*WriteSet]*proposal
 	waiting []*proposal // for the gate
 	offered []*proposal // in the log, not applied
 }
 
 type proposal struct {
-	touch   *Touch
+	touch   *WriteSet
 	apply   func()
 	begun   time.Duration // leader's clock
 	ends    bool
@@ -199,10 +199,10 @@ func (w *world) delay() time.Duration {
 
 func (w *world) leader() *leader { return w.leaders[len(w.leaders)-1] }
 
-// A member's lease, and how long it is waited for and nobody else is elected: those of internal/truce.
+// A member's lease, and how long it is waited for and nobody else is elected: those of internal/readlease.
 const (
-	memberLease = 150 * time.Millisecond
-	memberTruce = memberLease + memberLease/32 + time.Millisecond
+	memberLease     = 150 * time.Millisecond
+	memberReadLease = memberLease + memberLease/32 + time.Millisecond
 )
 
 // depose ends a leadership: the majority hears nothing of it any more, or it hands over.
@@ -210,18 +210,18 @@ func (w *world) depose() {
 	l := w.leader()
 	if w.rng.IntN(2) == 0 {
 		l.cut = true
-		w.after(max(0, w.truce-w.now)+time.Duration(w.rng.Int64N(int64(20*time.Millisecond))), w.elect)
+		w.after(max(0, w.readLease-w.now)+time.Duration(w.rng.Int64N(int64(20*time.Millisecond))), w.elect)
 		return
 	}
 	l.retired = true
-	limit := w.now + memberTruce
+	limit := w.now + memberReadLease
 	var empty func()
 	empty = func() {
 		emptied := l.r.EmptyMembers(l.clock.now())
 		l.settle()
 		switch {
 		case emptied: // the voters are released
-			w.truce = 0
+			w.readLease = 0
 			if w.rng.IntN(2) == 0 {
 				l.retired = false // but it stays
 				w.tally.Stayed++
@@ -232,7 +232,7 @@ func (w *world) depose() {
 			w.elect()
 		case w.now >= limit:
 			l.cut = true
-			w.after(max(0, w.truce-w.now), w.elect)
+			w.after(max(0, w.readLease-w.now), w.elect)
 		default:
 			w.after(time.Millisecond, empty)
 		}
@@ -253,7 +253,7 @@ func (w *world) elect() {
 		}
 		old.offered = nil
 	}
-	l := &leader{w: w, clock: w.clock(), term: uint64(len(w.leaders) + 1), held: make(map[*Touch]*proposal)}
+	l := &leader{w: w, clock: w.clock(), term: uint64(len(w.leaders) + 1), held: make(map[*WriteSet]*proposal)}
 	l.r = NewRegistry(l.term, func(session uint64) (list []string) {
 		for path, s := range w.owner {
 			if s == session {
@@ -263,7 +263,7 @@ func (w *world) elect() {
 		slices.Sort(list)
 		return list
 	})
-	l.r.ServeMembers(memberTruce)
+	l.r.ServeMembers(memberReadLease)
 	var sessions []uint64
 	for _, c := range w.clients {
 		if c.session&Member == 0 {
@@ -612,7 +612,7 @@ func (c *modelClient) send(h Holding, arrive func(*leader), lost func()) {
 func (c *modelClient) confirm(l *leader, yes, no func()) {
 	led := l.deposed == 0 && !l.cut
 	if led && c.session&Member != 0 && c.may(l) { // by a voter whose clock is fast
-		c.w.truce = max(c.w.truce, c.w.now+memberTruce*100/101)
+		c.w.readLease = max(c.w.readLease, c.w.now+memberReadLease*100/101)
 	}
 	c.w.after(c.w.delay(), func() {
 		if led {

@@ -22,7 +22,7 @@ func hold(t *testing.T, r *Registry, session uint64, path string, now time.Durat
 	return l
 }
 
-func set(path string) *Touch { return Of(&command.Command{Kind: command.KindSet, Path: path}) }
+func set(path string) *WriteSet { return Of(&command.Command{Kind: command.KindSet, Path: path}) }
 
 // A command waits for each client that holds what it touches, by acknowledgement or by the end of its lease, and nobody
 // can register that before its end.
@@ -55,7 +55,7 @@ func TestRegistryWaits(t *testing.T) {
 		t.Fatal("ready before the second lease ended")
 	}
 	r.Tick(time.Second + LeaderLease)
-	if got := r.Ready(); !slices.Equal(got, []*Touch{w}) {
+	if got := r.Ready(); !slices.Equal(got, []*WriteSet{w}) {
 		t.Fatalf("ready: %v", got)
 	}
 	now := 10 * time.Second
@@ -76,7 +76,7 @@ func TestRegistryShares(t *testing.T) {
 	r := NewRegistry(1, nothing)
 	l := hold(t, r, 1, "/f", 0)
 	a, b := set("/f"), Of(&command.Command{Kind: command.KindDeleteTree, Path: "/f"})
-	for _, w := range []*Touch{a, b} {
+	for _, w := range []*WriteSet{a, b} {
 		if r.Begin(w, 0) != Wait {
 			t.Fatal("it need not wait")
 		}
@@ -86,7 +86,7 @@ func TestRegistryShares(t *testing.T) {
 		t.Errorf("pending: %v", list)
 	}
 	r.Acknowledge(1, l, 1, 0)
-	if got := r.Ready(); !slices.Equal(got, []*Touch{a, b}) {
+	if got := r.Ready(); !slices.Equal(got, []*WriteSet{a, b}) {
 		t.Errorf("ready: %v", got)
 	}
 	// One that was withdrawn leaves the path to the other.
@@ -108,7 +108,7 @@ func TestRegistryEnded(t *testing.T) {
 	r.Arm(w)
 	r.Ended(1)
 	r.Ended(2)
-	if got := r.Ready(); !slices.Equal(got, []*Touch{w}) {
+	if got := r.Ready(); !slices.Equal(got, []*WriteSet{w}) {
 		t.Errorf("ready: %v", got)
 	}
 	if r.Current(1, l, 0) || r.Stands(f, 0) || r.count != 0 || r.paths.Len() != 0 {
@@ -199,7 +199,7 @@ func TestRegistryEndsSessions(t *testing.T) {
 		t.Fatal("ready before the client has dropped what goes with the session")
 	}
 	r.Acknowledge(1, l, 1, 0)
-	if got := r.Ready(); !slices.Equal(got, []*Touch{end}) {
+	if got := r.Ready(); !slices.Equal(got, []*WriteSet{end}) {
 		t.Fatalf("ready: %v", got)
 	}
 	r.End(end, 0)

@@ -31,7 +31,7 @@ func newFront(t *testing.T, net *memnet.Host, node string) *front {
 	f := &front{node: node}
 	var err error
 	f.Transport, err = transport.New(transport.Config{
-		Network: net, Listen: ":0", Heartbeat: time.Second, Level: level.Release, Guest: f.admit, Logger: slog.New(slog.DiscardHandler),
+		Network: net, Listen: ":0", Heartbeat: time.Second, Level: level.Release, ClientHandler: f.admit, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -41,24 +41,24 @@ func newFront(t *testing.T, net *memnet.Host, node string) *front {
 	return f
 }
 
-func (f *front) admit(s *transport.Stream) (transport.Guest, error) {
+func (f *front) admit(s *transport.Stream) (transport.ClientHandler, error) {
 	node, err := f.DialClient(f.Life(), f.node, new(transport.Turns), func(kind byte, payload []byte) {
 		s.Push(kind, func(b []byte) []byte { return append(b, payload...) })
 	})
-	return &frontGuest{f, node}, err
+	return &frontClient{f, node}, err
 }
 
-type frontGuest struct {
+type frontClient struct {
 	f    *front
 	node *transport.Stream
 }
 
-func (g *frontGuest) Leave() { g.node.Fail(errors.New("the client has left")) }
+func (g *frontClient) Leave() { g.node.Fail(errors.New("the client has left")) }
 
-func (g *frontGuest) Call(ctx context.Context, k wire.Kind, payload []byte, send func(context.Context, []byte) error) error {
+func (g *frontClient) Call(ctx context.Context, k wire.Kind, payload []byte, send func(context.Context, []byte) error) error {
 	switch {
-	case k == wire.KindTouch && g.f.away.Load():
-		return send(ctx, wire.AppendTouch(nil, new(wire.Touch)))
+	case k == wire.KindContact && g.f.away.Load():
+		return send(ctx, wire.AppendContact(nil, new(wire.Contact)))
 	case k == wire.KindQuery && g.f.away.Load():
 		return chubby.ErrNoLeader
 	case g.f.busy.Load() && (k == wire.KindPropose || k == wire.KindQuery || k == wire.KindPeek || k == wire.KindWatch):

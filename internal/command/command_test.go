@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"github.com/chubbygo/chubby/fence"
+	"github.com/chubbygo/chubby/internal/allocs"
 	. "github.com/chubbygo/chubby/internal/command"
-	"github.com/chubbygo/chubby/internal/frugal"
 )
 
 var update = flag.Bool("update", false, "rewrite testdata/golden.txt")
@@ -356,7 +356,7 @@ func FuzzDecodeCommand(f *testing.F) {
 		f.Add(Append(nil, &commands[i]))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		defer frugal.Watch(t)()
+		defer allocs.Watch(t)()
 		var c Command
 		if err := Decode(b, &c); err == nil {
 			if again := Append(nil, &c); !bytes.Equal(again, b) {
@@ -373,7 +373,7 @@ func FuzzDecodeResult(f *testing.F) {
 		f.Add(AppendResult(nil, &results[i]))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		defer frugal.Watch(t)()
+		defer allocs.Watch(t)()
 		var r Result
 		if rest, err := DecodeResult(b, &r); err == nil {
 			if again := append(AppendResult(nil, &r), rest...); !bytes.Equal(again, b) {
@@ -386,7 +386,7 @@ func FuzzDecodeResult(f *testing.F) {
 func FuzzParseEntry(f *testing.F) {
 	f.Add(AppendEntryCommand(AppendEntryHeader(nil, 7, 300, 1), []byte("one")))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		defer frugal.Watch(t)()
+		defer allocs.Watch(t)()
 		e, err := ParseEntry(b)
 		if err != nil {
 			return

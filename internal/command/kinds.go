@@ -52,17 +52,17 @@ const (
 	growsByOps                    // as its operations say
 )
 
-// touch is which entries a command may change.
-type touch uint8
+// writes is which entries a command may change.
+type writes uint8
 
 const (
-	touchesNothing  touch = iota + 1
-	touchesEntry          // ReachEntry at Path
-	touchesTree           // ReachTree at Path
-	touchesIfMade         // ReachTree at Path, if it is to make what is missing
-	touchesByOps          // as its operations say
-	touchesPaths          // ReachTree at each of Paths
-	touchesSessions       // whatever goes with the sessions that it ends
+	writesNothing  writes = iota + 1
+	writesEntry           // ReachEntry at Path
+	writesTree            // ReachTree at Path
+	writesIfMade          // ReachTree at Path, if it is to make what is missing
+	writesByOps           // as its operations say
+	writesPaths           // ReachTree at each of Paths
+	writesSessions        // whatever goes with the sessions that it ends
 )
 
 type kindRow struct {
@@ -71,53 +71,53 @@ type kindRow struct {
 	sender Sender
 	head   head
 	growth growth
-	touch  touch
+	writes writes
 }
 
 var kinds = [256]kindRow{
-	KindBarrier:        {"barrier", 1, ByLeader, headNone, growsNever, touchesNothing},
-	KindAssignSlot:     {"assign slot", 1, ByMember, headNone, growsNever, touchesNothing},
-	KindOpenSession:    {"open session", 1, ByMember, headSession, growsNever, touchesNothing},
-	KindCloseSession:   {"close session", 1, BySession, headSession, givesBack, touchesSessions},
-	KindExpireSessions: {"expire sessions", 1, ByLeader, headNone, growsNever, touchesSessions},
-	KindClearDelay:     {"clear delay", 1, ByLeader, headNone, growsNever, touchesEntry}, // the next holder may publish
-	KindSet:            {"set", 1, BySession, headNumber, growsAlways, touchesEntry},
-	KindCreate:         {"create", 1, BySession, headNumber, growsAlways, touchesTree},
-	KindCompareAndSwap: {"compare-and-swap", 1, BySession, headNumber, growsAlways, touchesEntry},
-	KindAdd:            {"add", 1, BySession, headNumber, growsNever, touchesEntry},
-	KindSub:            {"sub", 1, BySession, headNumber, growsNever, touchesEntry},
-	KindDelete:         {"delete", 1, BySession, headNumber, growsNever, touchesTree},
-	KindDeleteTree:     {"delete tree", 1, BySession, headNumber, growsNever, touchesTree},
-	KindTxn:            {"txn", 1, BySession, headNumber, growsByOps, touchesByOps},
+	KindBarrier:        {"barrier", 1, ByLeader, headNone, growsNever, writesNothing},
+	KindAssignSlot:     {"assign slot", 1, ByMember, headNone, growsNever, writesNothing},
+	KindOpenSession:    {"open session", 1, ByMember, headSession, growsNever, writesNothing},
+	KindCloseSession:   {"close session", 1, BySession, headSession, givesBack, writesSessions},
+	KindExpireSessions: {"expire sessions", 1, ByLeader, headNone, growsNever, writesSessions},
+	KindClearDelay:     {"clear delay", 1, ByLeader, headNone, growsNever, writesEntry}, // the next holder may publish
+	KindSet:            {"set", 1, BySession, headNumber, growsAlways, writesEntry},
+	KindCreate:         {"create", 1, BySession, headNumber, growsAlways, writesTree},
+	KindCompareAndSwap: {"compare-and-swap", 1, BySession, headNumber, growsAlways, writesEntry},
+	KindAdd:            {"add", 1, BySession, headNumber, growsNever, writesEntry},
+	KindSub:            {"sub", 1, BySession, headNumber, growsNever, writesEntry},
+	KindDelete:         {"delete", 1, BySession, headNumber, growsNever, writesTree},
+	KindDeleteTree:     {"delete tree", 1, BySession, headNumber, growsNever, writesTree},
+	KindTxn:            {"txn", 1, BySession, headNumber, growsByOps, writesByOps},
 	// A grant changes the entry's lock generation and may publish, and whoever gives a lock up hands it to the next.
-	KindLock:           {"lock", 1, BySession, headNumber, growsByData, touchesEntry},
-	KindUnlock:         {"unlock", 1, BySession, headNumber, givesBack, touchesEntry},
-	KindCancelLock:     {"cancel lock", 1, BySession, headNumber, givesBack, touchesEntry},
-	KindCellKey:        {"cell key", 1, ByMember, headNone, growsNever, touchesNothing},
-	KindOpen:           {"open handle", 1, BySession, headNumber, growsIfMade, touchesIfMade}, // else it only notes that the entry is open
-	KindCloseHandle:    {"close handle", 1, BySession, headNumber, givesBack, touchesTree},    // an ephemeral entry goes with its last handle
-	KindSetACL:         {"set ACL", 1, BySession, headNumber, growsNever, touchesTree},
-	KindRaiseLevel:     {"raise level", 1, ByLeader, headNone, growsNever, touchesNothing},
-	KindClearLeftovers: {"clear leftovers", 2, ByLeader, headNone, growsNever, touchesPaths},
-	KindCreateFor:      {"create with TTL", levelTTL, BySession, headNumber, growsAlways, touchesTree},
-	KindPassTime:       {"pass time", levelTTL, ByLeader, headNone, growsNever, touchesPaths},
-	KindProbe:          {"probe", ProbeLevel, ByMember, headNone, growsNever, touchesNothing},
+	KindLock:           {"lock", 1, BySession, headNumber, growsByData, writesEntry},
+	KindUnlock:         {"unlock", 1, BySession, headNumber, givesBack, writesEntry},
+	KindCancelLock:     {"cancel lock", 1, BySession, headNumber, givesBack, writesEntry},
+	KindCellKey:        {"cell key", 1, ByMember, headNone, growsNever, writesNothing},
+	KindOpen:           {"open handle", 1, BySession, headNumber, growsIfMade, writesIfMade}, // else it only notes that the entry is open
+	KindCloseHandle:    {"close handle", 1, BySession, headNumber, givesBack, writesTree},    // an ephemeral entry goes with its last handle
+	KindSetACL:         {"set ACL", 1, BySession, headNumber, growsNever, writesTree},
+	KindRaiseLevel:     {"raise level", 1, ByLeader, headNone, growsNever, writesNothing},
+	KindClearLeftovers: {"clear leftovers", 2, ByLeader, headNone, growsNever, writesPaths},
+	KindCreateFor:      {"create with TTL", levelTTL, BySession, headNumber, growsAlways, writesTree},
+	KindPassTime:       {"pass time", levelTTL, ByLeader, headNone, growsNever, writesPaths},
+	KindProbe:          {"probe", ProbeLevel, ByMember, headNone, growsNever, writesNothing},
 }
 
 type opRow struct {
 	level  uint32 // the first feature level that has it
 	growth growth
-	touch  touch
+	writes writes
 }
 
 // opKinds are the operations of a Txn.
 var opKinds = [256]opRow{
-	OpGet:       {1, growsNever, touchesNothing},
-	OpSet:       {1, growsAlways, touchesEntry},
-	OpDelete:    {1, growsNever, touchesTree},
-	OpCreate:    {1, growsAlways, touchesTree},
-	OpAdd:       {1, growsNever, touchesEntry},
-	OpCreateFor: {levelTTL, growsAlways, touchesTree},
+	OpGet:       {1, growsNever, writesNothing},
+	OpSet:       {1, growsAlways, writesEntry},
+	OpDelete:    {1, growsNever, writesTree},
+	OpCreate:    {1, growsAlways, writesTree},
+	OpAdd:       {1, growsNever, writesEntry},
+	OpCreateFor: {levelTTL, growsAlways, writesTree},
 }
 
 // Known reports whether this release has the kind.
@@ -168,40 +168,40 @@ func (c *Command) Grows() iter.Seq[string] {
 	}
 }
 
-// Touches gives what c may change of what clients cache, but for what goes with the sessions that it Ends. It is more rather
+// Writes gives what c may change of what clients cache, but for what goes with the sessions that it Ends. It is more rather
 // than less: whether a condition holds or a lock is free is not known before c is executed. What this release does not know
 // touches everything.
-func (c *Command) Touches() iter.Seq2[string, Reach] {
+func (c *Command) Writes() iter.Seq2[string, Reach] {
 	return func(yield func(string, Reach) bool) {
-		switch kinds[c.Kind].touch {
+		switch kinds[c.Kind].writes {
 		default:
 			yield("/", ReachTree)
-		case touchesNothing, touchesSessions:
-		case touchesEntry:
+		case writesNothing, writesSessions:
+		case writesEntry:
 			yield(c.Path, ReachEntry)
-		case touchesTree:
+		case writesTree:
 			yield(c.Path, ReachTree)
-		case touchesIfMade:
+		case writesIfMade:
 			if c.Create {
 				yield(c.Path, ReachTree)
 			}
-		case touchesPaths:
+		case writesPaths:
 			for _, path := range c.Paths {
 				if !yield(path, ReachTree) {
 					return
 				}
 			}
-		case touchesByOps:
+		case writesByOps:
 			for o := range c.ops() {
 				path, reach := o.Path, ReachTree
-				switch opKinds[o.Kind].touch {
+				switch opKinds[o.Kind].writes {
 				default:
 					path = "/"
-				case touchesNothing:
+				case writesNothing:
 					continue
-				case touchesEntry:
+				case writesEntry:
 					reach = ReachEntry
-				case touchesTree:
+				case writesTree:
 				}
 				if !yield(path, reach) {
 					return
@@ -230,7 +230,7 @@ func (c *Command) Needs() uint32 {
 	for o := range c.ops() {
 		level = max(level, opKinds[o.Kind].level)
 	}
-	for path := range c.Touches() {
+	for path := range c.Writes() {
 		for part := range strings.SplitSeq(path, "/") {
 			if len(part) > partMax {
 				return max(level, 2)
@@ -243,7 +243,7 @@ func (c *Command) Needs() uint32 {
 // Ends gives the sessions that c ends, if it ends any.
 func (c *Command) Ends() []uint64 {
 	switch {
-	case kinds[c.Kind].touch != touchesSessions:
+	case kinds[c.Kind].writes != writesSessions:
 		return nil
 	case c.Session != 0:
 		return []uint64{c.Session}

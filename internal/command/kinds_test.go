@@ -24,7 +24,7 @@ func TestKinds(t *testing.T) {
 			continue
 		}
 		known++
-		if row.name == "" || row.level == 0 || row.sender == 0 || row.head == 0 || row.growth == 0 || row.touch == 0 {
+		if row.name == "" || row.level == 0 || row.sender == 0 || row.head == 0 || row.growth == 0 || row.writes == 0 {
 			t.Errorf("kind %d: a row with gaps: %+v", i, row)
 		}
 		if gap != 0 && k != KindProbe {
@@ -46,7 +46,7 @@ func TestKinds(t *testing.T) {
 	for i := range opKinds {
 		if row := opKinds[i]; row == (opRow{}) {
 			continue
-		} else if row.level == 0 || row.growth == 0 || row.touch == 0 || OpKind(i) != last+1 {
+		} else if row.level == 0 || row.growth == 0 || row.writes == 0 || OpKind(i) != last+1 {
 			t.Errorf("operation %d after %d: %+v", i, last, row)
 		}
 		last = OpKind(i)

@@ -18,7 +18,7 @@
 //
 // # Why a crash leaves the old node or the new one
 //
-// Everything is read before anything is written. storage.Store.Reign then writes the vote, the snapshot, and the identity, in
+// Everything is read before anything is written. storage.Store.BeginEpoch then writes the vote, the snapshot, and the identity, in
 // this order. The snapshot carries its epoch and is invisible to a node of another one, so the identity's write, one transaction,
 // changes everything at once: epoch, incarnation, the only founder, which snapshot counts. The snapshot's index is above the
 // log's end, so the log that it replaces goes when the store is next opened, as one does that an installed snapshot covers.

@@ -65,7 +65,7 @@ func Inspect(dir string) (Node, error) {
 	if !errors.Is(err, fault.ErrCorrupt) {
 		return n, err
 	}
-	err = storage.Glean(dir, func(dir string) (err error) {
+	err = storage.ReadSalvaged(dir, func(dir string) (err error) {
 		n, err = inspect(storage.Config{Dir: dir, Whoever: true, Lossy: true})
 		return err
 	})

@@ -74,7 +74,7 @@ func Restore(r io.Reader, m Member) error {
 		if err != nil {
 			return err
 		}
-		return errors.Join(s.Reign(next), s.Close())
+		return errors.Join(s.BeginEpoch(next), s.Close())
 	}
 	if m.Dir != "" {
 		return storage.Build(m.Dir, func(dir string) error { return build(storage.Config{Dir: dir}) })

@@ -71,7 +71,7 @@ func (s *survey) lines() []Line {
 		}
 	}
 	if s.leaderID != "" {
-		add("cell leader", "%s%s", Plain(s.leaderID), s.reign())
+		add("cell leader", "%s%s", Plain(s.leaderID), s.leaderSince())
 	}
 	for _, m := range s.members {
 		add(m.ID, "%s", m.Note)
@@ -120,8 +120,8 @@ func (s *survey) readiness(n *chubby.Status) string {
 	return "ready"
 }
 
-// reign says for how long the leader is known, by whoever has known it longest.
-func (s *survey) reign() string {
+// leaderSince says for how long the leader is known, by whoever has known it longest.
+func (s *survey) leaderSince() string {
 	var known time.Duration
 	for _, n := range s.nodes {
 		if n.LeaderID == s.leaderID {

@@ -45,11 +45,11 @@ func (m member) distrusts() bool { return errors.Is(m.err, chubby.ErrPermission)
 // recent is how lately the leader must have heard from a member that counts as running though it did not answer us. The leader asks
 // several times in a HeartbeatTimeout.
 func (s *survey) recent() time.Duration {
-	beat, err := time.ParseDuration(s.leader.Settings["HeartbeatTimeout"])
-	if err != nil || beat <= 0 {
+	heartbeat, err := time.ParseDuration(s.leader.Settings["HeartbeatTimeout"])
+	if err != nil || heartbeat <= 0 {
 		return time.Second
 	}
-	return 2 * min(beat, time.Minute)
+	return 2 * min(heartbeat, time.Minute)
 }
 
 func look(answers []chubby.Probed, v View) *survey {

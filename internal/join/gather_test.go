@@ -9,15 +9,15 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/reign"
+	"github.com/chubbygo/chubby/internal/leadership"
 	"github.com/chubbygo/chubby/internal/storage"
 )
 
 var silence = Heard{Err: errors.New("nobody is there")}
 
 // expects gives the answer of a process that expects three nodes and is in no cell.
-func expects(disk string, change func(*reign.FoundAnswer)) Heard {
-	return says(disk, func(a *reign.FoundAnswer) {
+func expects(disk string, change func(*leadership.FoundAnswer)) Heard {
+	return says(disk, func(a *leadership.FoundAnswer) {
 		a.Peers, a.Expect, a.Fleeting = nil, 3, true
 		if change != nil {
 			change(a)
@@ -25,16 +25,16 @@ func expects(disk string, change func(*reign.FoundAnswer)) Heard {
 	})
 }
 
-func holding(l storage.Founding) func(*reign.FoundAnswer) {
-	return func(a *reign.FoundAnswer) { a.Holds = &l }
+func holding(l storage.Founding) func(*leadership.FoundAnswer) {
+	return func(a *leadership.FoundAnswer) { a.Holds = &l }
 }
 
-func boundTo(l storage.Founding) func(*reign.FoundAnswer) {
-	return func(a *reign.FoundAnswer) { a.Founded = &l }
+func boundTo(l storage.Founding) func(*leadership.FoundAnswer) {
+	return func(a *leadership.FoundAnswer) { a.Founded = &l }
 }
 
-func runningBy(l storage.Founding) func(*reign.FoundAnswer) {
-	return func(a *reign.FoundAnswer) { a.Founded, a.CellID = &l, Seeker{Cell: "c", List: l}.cellID() }
+func runningBy(l storage.Founding) func(*leadership.FoundAnswer) {
+	return func(a *leadership.FoundAnswer) { a.Founded, a.CellID = &l, Seeker{Cell: "c", List: l}.cellID() }
 }
 
 // What a node that expects others does with one round of answers. It is a, unless the case says otherwise.
@@ -58,10 +58,10 @@ func TestGather(t *testing.T) {
 		{"no name tells of this node", Seeker{}, []Heard{expects("d.x", nil), b, c}, Wait, "none of the addresses of Join leads to this node"},
 		{"one has two addresses", Seeker{}, []Heard{a, b, b}, Wait, "2 of 3"},
 		{"two have one ID", Seeker{}, []Heard{a, b, c, expects("b.y", nil)}, Wait, "another node calls itself b"},
-		{"one expects more", Seeker{}, []Heard{a, b, expects("c.x", func(a *reign.FoundAnswer) { a.Expect = 5 })}, Wait, "it expects 5 nodes, not 3"},
+		{"one expects more", Seeker{}, []Heard{a, b, expects("c.x", func(a *leadership.FoundAnswer) { a.Expect = 5 })}, Wait, "it expects 5 nodes, not 3"},
 		{"one has Peers", Seeker{}, []Heard{a, b, c, says("d.x", nil)}, Wait, "Peers must be equal"},
-		{"one is of another cell", Seeker{}, []Heard{a, b, c, expects("d.x", func(a *reign.FoundAnswer) { a.Cell = "other" })}, Hold, "a b c"},
-		{"one only joins", Seeker{}, []Heard{a, b, c, expects("d.x", func(a *reign.FoundAnswer) { a.JoinOnly = true })}, Hold, "a b c"},
+		{"one is of another cell", Seeker{}, []Heard{a, b, c, expects("d.x", func(a *leadership.FoundAnswer) { a.Cell = "other" })}, Hold, "a b c"},
+		{"one only joins", Seeker{}, []Heard{a, b, c, expects("d.x", func(a *leadership.FoundAnswer) { a.JoinOnly = true })}, Hold, "a b c"},
 		{"this one only joins", Seeker{JoinOnly: true}, []Heard{a, b, c}, Wait, "opened with JoinOnly"},
 		{"the founder has a list", Seeker{ID: "b"}, []Heard{expects("a.x", holding(abc)), b, c}, Hold, "a b c"},
 		{"the founder has none yet", Seeker{ID: "b"}, []Heard{a, b, c}, Wait, "waiting for a"},
@@ -117,7 +117,7 @@ func TestEpochOfAllFounders(t *testing.T) {
 		{now, now + day, now + day - 1, now + day}, // b and c are most
 		{now, 0, 0, now},                           // a release that does not tell
 	} {
-		clock := func(e uint64) func(*reign.FoundAnswer) { return func(a *reign.FoundAnswer) { a.Clock = e } }
+		clock := func(e uint64) func(*leadership.FoundAnswer) { return func(a *leadership.FoundAnswer) { a.Clock = e } }
 		for _, me := range []Seeker{
 			{Expect: 3, Join: []string{"a:1", "b:1", "c:1"}},
 			{Peers: map[string]string{"a": "a:1", "b": "b:1", "c": "c:1"}},
@@ -156,7 +156,7 @@ func TestMajorityGone(t *testing.T) {
 		{"two were started again", nil, []Heard{a, next("b.y"), next("c.y")}, true},
 		{"while somebody else is silent", nil, []Heard{a, next("b.y"), next("c.y"), silence}, true},
 		{"one was, and the other is silent", nil, []Heard{a, next("b.y"), silence}, false},
-		{"nodes of another cell have their IDs", nil, []Heard{a, silence, expects("b.y", func(a *reign.FoundAnswer) { a.Cell = "other" }), expects("c.y", func(a *reign.FoundAnswer) { a.Cell = "other" })}, false},
+		{"nodes of another cell have their IDs", nil, []Heard{a, silence, expects("b.y", func(a *leadership.FoundAnswer) { a.Cell = "other" }), expects("c.y", func(a *leadership.FoundAnswer) { a.Cell = "other" })}, false},
 		{"no name tells of this node", nil, []Heard{next("d.x"), next("e.x")}, false},
 		{"nor has one since a while", []Heard{a}, []Heard{next("d.x")}, false},
 	} {
@@ -175,7 +175,7 @@ func TestMajorityGone(t *testing.T) {
 // Of two cells the one with the smaller epoch ends, and never both.
 func TestLaterCell(t *testing.T) {
 	in := func(cell string, epoch uint64, led bool) Heard {
-		return expects("d.x", func(a *reign.FoundAnswer) { a.CellID, a.Epoch, a.Led = cell, epoch, led })
+		return expects("d.x", func(a *leadership.FoundAnswer) { a.CellID, a.Epoch, a.Led = cell, epoch, led })
 	}
 	other := in("02", 8, true)
 	other.Cell = "other"

@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/reign"
+	"github.com/chubbygo/chubby/internal/leadership"
 	"github.com/chubbygo/chubby/internal/storage"
 	"github.com/chubbygo/chubby/internal/transport"
 )
@@ -69,7 +69,7 @@ func (s seat) answer(i int) Heard {
 	if s.disk == 0 {
 		return Heard{Err: errors.New("silent")}
 	}
-	a := reign.FoundAnswer{Cell: "c", ID: names[i], Server: server(i, s.disk), Peers: names[:], Confirms: true}
+	a := leadership.FoundAnswer{Cell: "c", ID: names[i], Server: server(i, s.disk), Peers: names[:], Confirms: true}
 	f := s.holds.founding()
 	id := CellID("c", f)
 	switch {

@@ -22,7 +22,7 @@ func (r *Registrar) survey() {
 	touched, looked := time.Now(), time.Now()
 	for r.c.Life.Pause(r.c.Life.Life(), time.Second) == nil {
 		every := IntervalMax
-		if r.inTouch() {
+		if r.inContact() {
 			touched, every = time.Now(), rivalsEvery
 		}
 		if time.Since(looked) < every {

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/chubbygo/chubby/internal/fault"
-	"github.com/chubbygo/chubby/internal/reign"
+	"github.com/chubbygo/chubby/internal/leadership"
 	"github.com/chubbygo/chubby/internal/transport"
 	"github.com/chubbygo/chubby/internal/wire"
 )
@@ -55,7 +55,7 @@ func (r *Registrar) onlyOne() error {
 	ctx, cancel := context.WithTimeout(r.c.Life.Life(), 4*r.c.HeartbeatTimeout)
 	defer cancel()
 	addrs := r.memberAddrs()
-	answers := make(chan reign.FoundAnswer, len(addrs))
+	answers := make(chan leadership.FoundAnswer, len(addrs))
 	asked := 0
 	for _, addr := range addrs {
 		if r.c.Life.Spawn(func() { answers <- r.tellLife(ctx, addr) }) {
@@ -77,14 +77,14 @@ func (r *Registrar) onlyOne() error {
 	return nil
 }
 
-func (r *Registrar) tellLife(ctx context.Context, addr string) reign.FoundAnswer {
+func (r *Registrar) tellLife(ctx context.Context, addr string) leadership.FoundAnswer {
 	_, b, err := r.net.CallAddr(ctx, addr, wire.KindFound, []byte(lifeQuestion+r.life))
 	if err != nil {
-		return reign.FoundAnswer{}
+		return leadership.FoundAnswer{}
 	}
-	a, err := reign.ParseFoundAnswer(b)
+	a, err := leadership.ParseFoundAnswer(b)
 	if err != nil {
-		return reign.FoundAnswer{}
+		return leadership.FoundAnswer{}
 	}
 	return a
 }
@@ -95,7 +95,7 @@ func (r *Registrar) twinOf(ctx context.Context, from transport.PeerInfo, questio
 	if !ok || !r.cell.running() || from.Server == r.server() {
 		return ""
 	}
-	m, ok := reign.FindServer(r.cell.Configuration(), from.Server)
+	m, ok := leadership.FindServer(r.cell.Configuration(), from.Server)
 	if !ok {
 		return ""
 	}
@@ -106,7 +106,7 @@ func (r *Registrar) twinOf(ctx context.Context, from transport.PeerInfo, questio
 	if err != nil {
 		return ""
 	}
-	a, err := reign.ParseFoundAnswer(b)
+	a, err := leadership.ParseFoundAnswer(b)
 	if err != nil || a.Server != from.Server || a.Life == "" || a.Life == life || ctx.Err() != nil {
 		return "" // who asked may have ended meanwhile, and been started again
 	}

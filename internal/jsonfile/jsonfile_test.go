@@ -11,7 +11,7 @@ import (
 	"testing"
 	"unicode/utf16"
 
-	"github.com/chubbygo/chubby/internal/frugal"
+	"github.com/chubbygo/chubby/internal/allocs"
 )
 
 type config struct {
@@ -152,7 +152,7 @@ func FuzzParse(f *testing.F) {
 	f.Add(utf16Of(clean, binary.BigEndian, true))
 	f.Add([]byte("{/*\xfc*/\"list\":[\"\",],}//"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		defer frugal.Watch(t)()
+		defer allocs.Watch(t)()
 		var plain, marked config
 		err := Parse(b, &plain)
 		if len(b) > 1 && b[0] != 0 && b[1] != 0 && b[0] < 0x80 && len(b)+3 <= Max {

@@ -71,7 +71,7 @@ package member
 //
 // node.Get(ctx, "/a"):
 //
-//   1. On the leader, Term.ReadIndex of internal/reign notes raft's commit index and joins the next round of the confirmer. When
+//   1. On the leader, Term.ReadIndex of internal/leadership notes raft's commit index and joins the next round of the confirmer. When
 //      the round ends well the caller waits until that index is applied (Node.at), loads the root and looks the path
 //      up. No lock is held and nothing is written.
 //   2. On a follower, callers join the next question of the reader, one goroutine with one question in flight. The

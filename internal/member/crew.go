@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/chubbygo/chubby/internal/hour"
+	"github.com/chubbygo/chubby/internal/leadership"
 	"github.com/chubbygo/chubby/internal/notice"
-	"github.com/chubbygo/chubby/internal/reign"
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
@@ -177,7 +177,7 @@ func (n *Node) Tolerated() int {
 }
 
 // tolerated is how many more voters may fall silent before the cell stands still, as the leader sees it.
-func (n *Node) tolerated(term *reign.Term) int {
+func (n *Node) tolerated(term *leadership.Term) int {
 	voters, answer := 0, 0
 	for _, m := range n.servers().Servers {
 		if m.Suffrage != raft.Voter {

@@ -3,11 +3,11 @@ package member
 import (
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/reign"
+	"github.com/chubbygo/chubby/internal/leadership"
 )
 
 // Fresh gives the nodes that want the place of a member with their ID, if this node leads the cell.
-func (n *Node) Fresh() []reign.Fresh {
+func (n *Node) Fresh() []leadership.Fresh {
 	if term := n.proposer.route().term; term != nil {
 		return term.Fresh()
 	}

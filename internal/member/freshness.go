@@ -18,27 +18,27 @@ import (
 type freshness struct {
 	mu struct {
 		sync.Mutex
-		pending []sighting // answered, not yet applied here; indexes and times both ascend
+		pending []confirmation // answered, not yet applied here; indexes and times both ascend
 	}
 	at    atomic.Int64 // when the newest question was sent whose index is applied here
 	known atomic.Bool  // there is one: this node has caught up since its start
 	took  atomic.Int64 // how long the last question to the leader was on its way; of a leader: the last one to a majority
 
-	current atomic.Pointer[spell] // see Node.Current
+	current atomic.Pointer[period] // see Node.Current
 }
 
-// spell is a time without news.
-type spell struct {
+// period is a time without news.
+type period struct {
 	ctx context.Context
 	end context.CancelFunc
 }
 
-func newSpell() *spell {
+func newPeriod() *period {
 	ctx, end := context.WithCancel(context.Background())
-	return &spell{ctx, end}
+	return &period{ctx, end}
 }
 
-type sighting struct {
+type confirmation struct {
 	index uint64
 	sent  time.Duration
 }
@@ -54,7 +54,7 @@ func (n *Node) seen(index uint64, sent time.Duration) {
 	if len(f.mu.pending) == sightingsMax {
 		f.mu.pending = f.mu.pending[1:]
 	}
-	f.mu.pending = append(f.mu.pending, sighting{index, sent})
+	f.mu.pending = append(f.mu.pending, confirmation{index, sent})
 	f.mu.Unlock()
 	n.aged(n.root.Load())
 }
@@ -104,18 +104,18 @@ func (n *Node) refresh() {
 		if err != nil && n.Life().Err() == nil {
 			n.log.Debug("not in touch with the cell", "err", err)
 		}
-		switch t := n.Touch(); {
-		case t.InTouch:
+		switch t := n.LeaderContact(); {
+		case t.InContact:
 			behind = false
 		case t.Leader != "" && !behind:
 			behind = true
-			n.freshness.current.Swap(newSpell()).end()
+			n.freshness.current.Swap(newPeriod()).end()
 		}
 		pause := n.opts.HeartbeatTimeout
 		if age, err := n.Age(); err == nil {
 			pause = max(pause-age, pause/2)
 		}
-		t := time.NewTimer(pace.Earlier(pause, n.beatTime())) // this node is awake then anyhow, and the leader if their clocks agree
+		t := time.NewTimer(pace.Earlier(pause, n.heartbeatInterval())) // this node is awake then anyhow, and the leader if their clocks agree
 		select {
 		case <-t.C:
 		case <-n.Life().Done():

@@ -9,9 +9,9 @@ import (
 	"github.com/chubbygo/chubby/internal/cell"
 	"github.com/chubbygo/chubby/internal/level"
 	"github.com/chubbygo/chubby/internal/nearcache"
+	"github.com/chubbygo/chubby/internal/readlease"
 	"github.com/chubbygo/chubby/internal/rule"
 	"github.com/chubbygo/chubby/internal/transport"
-	"github.com/chubbygo/chubby/internal/truce"
 	"github.com/chubbygo/chubby/internal/wire"
 )
 
@@ -33,7 +33,7 @@ const localIdle = 3
 func newLocalCache(n *Node, maxBytes int64) *localCache {
 	l := &localCache{node: n, seen: newFirstReads()}
 	l.near = nearcache.New(nearcache.Config{
-		MaxBytes: maxBytes, Lease: truce.Lease(n.opts.HeartbeatTimeout), Idle: localIdle, Rests: true,
+		MaxBytes: maxBytes, Lease: readlease.Lease(n.opts.HeartbeatTimeout), Idle: localIdle, Rests: true,
 		Clock: n.clock, Logger: n.log, Life: n.Life(), Spawn: n.Spawn, Find: l.find,
 	})
 	return l

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chubbygo/chubby/internal/leadership"
 	"github.com/chubbygo/chubby/internal/notice"
-	"github.com/chubbygo/chubby/internal/reign"
 	"github.com/chubbygo/chubby/internal/state"
 )
 
@@ -51,7 +51,7 @@ func (s *story) obituary(e ended) {
 		if !ok { // opened in this batch
 			continue
 		}
-		attrs := []any{"name", v.Name, "silent", round(reign.Silence(v.Lease))}
+		attrs := []any{"name", v.Name, "silent", round(leadership.Silence(v.Lease))}
 		if v.Name == "" {
 			attrs[1] = fmt.Sprintf("%s, session %d", v.Principal, v.ID)
 		}

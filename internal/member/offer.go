@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/chubbygo/chubby/internal/command"
-	"github.com/chubbygo/chubby/internal/reign"
+	"github.com/chubbygo/chubby/internal/leadership"
 	"github.com/chubbygo/chubby/internal/wire"
 )
 
@@ -36,7 +36,7 @@ func (p *proposer) run() {
 }
 
 // apply brings what the term admits of a batch into the log.
-func (p *proposer) apply(b *batch, term *reign.Term) {
+func (p *proposer) apply(b *batch, term *leadership.Term) {
 	start := time.Now()
 	b.entry = term.Enter()
 	var aside []*proposal

@@ -11,8 +11,8 @@ import (
 
 	"github.com/chubbygo/chubby/internal/command"
 	"github.com/chubbygo/chubby/internal/fault"
+	"github.com/chubbygo/chubby/internal/leadership"
 	"github.com/chubbygo/chubby/internal/pace"
-	"github.com/chubbygo/chubby/internal/reign"
 	"github.com/chubbygo/chubby/internal/wire"
 )
 
@@ -29,8 +29,8 @@ type proposal struct {
 	group  *group         // the frame it came with, on a node that forwards for others
 	alone  bool           // the leader gave it back because it has to wait: it does so in a frame of its own
 
-	ticket    reign.Ticket // of its admission, once a term has looked at it
-	cacheWait bool         // it waits for clients to drop what it touches; needs proposer.mu
+	ticket    leadership.Admission // of its admission, once a term has looked at it
+	cacheWait bool                 // it waits for clients to drop what it touches; needs proposer.mu
 }
 
 func (p *proposal) complete(s wire.Outcome, r *command.Result) {
@@ -69,7 +69,7 @@ type proposer struct {
 	mu struct {
 		sync.Mutex
 		urgent, normal []*proposal
-		cacheWait      map[reign.Ticket]*proposal // waiting for caches to drop what they touch
+		cacheWait      map[leadership.Admission]*proposal // waiting for caches to drop what they touch
 		route          route
 		commands       int   // queued, set aside and in flight
 		bytes          int64 // of them
@@ -95,7 +95,7 @@ type proposer struct {
 func newProposer(n *Node, origin uint64) *proposer {
 	p := &proposer{node: n, origin: origin}
 	p.mu.entries = make(map[uint64]*batch)
-	p.mu.cacheWait = make(map[reign.Ticket]*proposal)
+	p.mu.cacheWait = make(map[leadership.Admission]*proposal)
 	p.mu.route = route{ctx: n.Life(), changed: make(chan struct{})}
 	p.work = sync.NewCond(&p.mu)
 	return p
@@ -204,17 +204,17 @@ func (p *proposer) withdraw(x *proposal) bool {
 func (p *proposer) remove(x *proposal) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	lane := &p.mu.normal
+	queue := &p.mu.normal
 	if x.urgent {
-		lane = &p.mu.urgent
+		queue = &p.mu.urgent
 	}
-	i := slices.Index(*lane, x)
+	i := slices.Index(*queue, x)
 	switch {
 	case x.cacheWait:
 		delete(p.mu.cacheWait, x.ticket)
 		x.cacheWait = false
 	case i >= 0:
-		*lane = slices.Delete(*lane, i, i+1)
+		*queue = slices.Delete(*queue, i, i+1)
 	default:
 		return false
 	}
@@ -225,10 +225,10 @@ func (p *proposer) remove(x *proposal) bool {
 
 // route tells where commands go now.
 type route struct {
-	term    *reign.Term     // not nil: this node leads the cell and has caught up with its own term
-	server  raft.ServerID   // else: the leader, "" = none is known
-	ctx     context.Context // ends when the route changes
-	changed chan struct{}   // closed when the route changes
+	term    *leadership.Term // not nil: this node leads the cell and has caught up with its own term
+	server  raft.ServerID    // else: the leader, "" = none is known
+	ctx     context.Context  // ends when the route changes
+	changed chan struct{}    // closed when the route changes
 }
 
 func (p *proposer) route() route {
@@ -258,17 +258,17 @@ func (p *proposer) setRoute(r route) {
 }
 
 // takeOut moves the proposals that match out of a lane, and out of what is counted. Called with mu held.
-func (p *proposer) takeOut(lane *[]*proposal, match func(*proposal) bool, into []*proposal) []*proposal {
+func (p *proposer) takeOut(queue *[]*proposal, match func(*proposal) bool, into []*proposal) []*proposal {
 	n := len(into)
-	kept := (*lane)[:0:0]
-	for _, x := range *lane {
+	kept := (*queue)[:0:0]
+	for _, x := range *queue {
 		if match(x) {
 			into = append(into, x)
 		} else {
 			kept = append(kept, x)
 		}
 	}
-	*lane = kept
+	*queue = kept
 	p.discount(into[n:])
 	return into
 }
@@ -294,8 +294,8 @@ func (p *proposer) leave(b *batch) {
 // forwarded reports whether another node waits for a proposal.
 func forwarded(x *proposal) bool { return x.group != nil }
 
-// hold makes proposals wait, or lets them go on: the log has reached its limit and a snapshot is on its way.
-func (p *proposer) hold(on bool) {
+// pause makes proposals wait, or lets them go on: the log has reached its limit and a snapshot is on its way.
+func (p *proposer) pause(on bool) {
 	p.mu.Lock()
 	p.mu.held = on
 	tickets := p.takeTickets()
@@ -308,14 +308,14 @@ func (p *proposer) hold(on bool) {
 
 // takeTickets gives the tickets of what a full log keeps from going on, which is admitted anew when its time comes. With them
 // the end of a session would wait for such commands of its own, and the locks of the dead for the snapshot. Called with mu held.
-func (p *proposer) takeTickets() (list []reign.Ticket) {
+func (p *proposer) takeTickets() (list []leadership.Admission) {
 	if !p.mu.held {
 		return nil
 	}
 	for _, x := range p.mu.normal {
-		if x.ticket != (reign.Ticket{}) {
+		if x.ticket != (leadership.Admission{}) {
 			list = append(list, x.ticket)
-			x.ticket = reign.Ticket{}
+			x.ticket = leadership.Admission{}
 		}
 	}
 	return list

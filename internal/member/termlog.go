@@ -4,12 +4,12 @@ import (
 	"context"
 
 	"github.com/chubbygo/chubby/internal/command"
-	"github.com/chubbygo/chubby/internal/reign"
+	"github.com/chubbygo/chubby/internal/leadership"
 	"github.com/chubbygo/chubby/internal/wire"
 )
 
 // The proposer is the log of this node's terms.
-var _ reign.Log = (*proposer)(nil)
+var _ leadership.Log = (*proposer)(nil)
 
 func (p *proposer) Offer(term uint64, c *command.Command) bool {
 	x := &proposal{raw: command.Append(nil, c), wake: make(chan struct{}, 1)}
@@ -21,7 +21,7 @@ func (p *proposer) Decide(ctx context.Context, c *command.Command) bool {
 	return err == nil
 }
 
-func (p *proposer) Resume(ready []reign.Ticket) {
+func (p *proposer) Resume(ready []leadership.Admission) {
 	p.mu.Lock()
 	for _, t := range ready {
 		if x := p.mu.cacheWait[t]; x != nil { // else its caller has withdrawn it
@@ -49,7 +49,7 @@ func (p *proposer) Pause(on bool) {
 	p.mu.paused = on
 	p.work.Broadcast()
 	p.mu.Unlock()
-	p.node.beats(!on && p.node.Leads())
+	p.node.setLeaderTimeouts(!on && p.node.Leads())
 }
 
 func (p *proposer) isPaused() bool {

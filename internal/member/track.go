@@ -5,7 +5,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/reign"
+	"github.com/chubbygo/chubby/internal/leadership"
 )
 
 // track follows who leads the cell, and begins and ends this node's terms. It is the only goroutine that changes the
@@ -14,7 +14,7 @@ import (
 // raft's notifications only wake it; what it acts on is raft's state and term, so losing and regaining leadership
 // between two looks is seen as another term.
 func (n *Node) track() {
-	var term *reign.Term
+	var term *leadership.Term
 	end := func() {
 		if term != nil {
 			term.End()
@@ -51,7 +51,7 @@ func (n *Node) track() {
 		cancelRoute()
 		end()
 	}()
-	begun := make(chan *reign.Term, 1)
+	begun := make(chan *leadership.Term, 1)
 	var to raft.ServerID
 	for {
 		r := n.raft.Load()
@@ -62,7 +62,7 @@ func (n *Node) track() {
 			setRoute(route{})
 			to = ""
 			// By its number: raft may be sending in a newer term of this node already.
-			n.transport.EndReign(term.Number())
+			n.transport.EndTerm(term.Number())
 			end()
 		}
 		switch {
@@ -70,7 +70,7 @@ func (n *Node) track() {
 			n.transport.LeaderTerm(number)
 			setRoute(route{})
 			to = ""
-			term = reign.New(n.seat, number)
+			term = leadership.New(n.seat, number)
 			n.term.Store(term)
 			term.Begin(begun)
 		case !leading:

@@ -13,7 +13,7 @@ package pace
 //
 // A refused caller may believe that nothing was done. It is refused before the call's first attempt, so there is no
 // copy of the command anywhere. A dialled client's call passes its member's at each attempt; if an earlier one may have
-// been executed, the client asks again (see internal/remote). The limits PendingCommands and PendingBytes are met by
+// been executed, the client asks again (see internal/client). The limits PendingCommands and PendingBytes are met by
 // each attempt; there a refusal ends the call only if none of its attempts had an unknown outcome, else it asks again
 // until the state machine answers.
 //

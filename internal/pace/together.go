@@ -2,8 +2,8 @@ package pace
 
 import "time"
 
-// Beat is how often a cell wakes up anyhow: for its heartbeats, with default options. What can wait for so long costs less then.
-const Beat = 50 * time.Millisecond
+// Tick is how often a cell wakes up anyhow: for its heartbeats, with default options. What can wait for so long costs less then.
+const Tick = 50 * time.Millisecond
 
 // Together is how long to wait for the next moment at which all that comes again in so much time comes together. What is done
 // then costs a sleeping process one awakening, which is dear, and not one each.

@@ -37,22 +37,22 @@ func (s *State) find(path string) *entry {
 	return s.entry(path)
 }
 
-// touch notes that the record at path is not what it was in the last published state.
-func (m *Machine) touch(path string) {
+// markChanged notes that the record at path is not what it was in the last published state.
+func (m *Machine) markChanged(path string) {
 	if m.w.hint != nil {
-		m.touched = append(m.touched, path)
+		m.changedPaths = append(m.changedPaths, path)
 	}
 }
 
 // reindex brings the index up to what is about to be published. What a Txn took back is looked up like the rest.
 func (m *Machine) reindex() {
-	for _, path := range m.touched {
+	for _, path := range m.changedPaths {
 		if e := m.w.entry(path); e != nil {
 			m.w.hint.Store(path, e)
 		} else {
 			m.w.hint.Delete(path)
 		}
 	}
-	clear(m.touched)
-	m.touched = m.touched[:0]
+	clear(m.changedPaths)
+	m.changedPaths = m.changedPaths[:0]
 }

@@ -16,7 +16,7 @@ import (
 // and nobody who knows that the session has ended, because he got its lock, may find its entry in his way. So a command
 // that can change what is at a path removes what is left over there before anything else, and finds it gone.
 //
-// What a command does to leftovers lies within what it Touches, so the client cache needs to know nothing of them: whoever
+// What a command does to leftovers lies within what it Writes, so the client cache needs to know nothing of them: whoever
 // caches one has dropped it before the command is proposed.
 //
 // Which sessions have left something follows from the entries and handles, whose session does not live.

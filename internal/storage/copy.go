@@ -17,7 +17,7 @@ import (
 //
 // It returns ErrInUse while the node is open, and the errors of the file system. After an error there is no copy.
 func Copy(dir, to string) (err error) {
-	release, err := hold(filepath.Join(dir, LogFileName))
+	release, err := lockFile(filepath.Join(dir, LogFileName))
 	if err != nil {
 		return err
 	}
@@ -45,8 +45,8 @@ func Copy(dir, to string) (err error) {
 	return errors.Join(syncDir(to), syncDir(filepath.Dir(to)))
 }
 
-// hold takes bolt's lock on a file as a reader does. A file that bolt cannot read has no lock, and no node opens it.
-func hold(path string) (release func() error, err error) {
+// lockFile takes bolt's lock on a file as a reader does. A file that bolt cannot read has no lock, and no node opens it.
+func lockFile(path string) (release func() error, err error) {
 	if _, err := os.Stat(path); err != nil {
 		return nil, err
 	}

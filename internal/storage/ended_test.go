@@ -32,7 +32,7 @@ func TestNoteEnded(t *testing.T) {
 		note()
 		again()
 		note(7)
-		if err := s.Reign(Succession{Epoch: 8, Index: 11, Term: 2, Addr: "h1:1", Write: func(w io.Writer) error {
+		if err := s.BeginEpoch(Succession{Epoch: 8, Index: 11, Term: 2, Addr: "h1:1", Write: func(w io.Writer) error {
 			_, err := io.WriteString(w, "state")
 			return err
 		}}); err != nil {

@@ -33,8 +33,8 @@ func Salvage(dir string, recover func(dir string) error) error {
 	})
 }
 
-// Glean is Salvage for who only wants to read: nothing changes, whatever use does.
-func Glean(dir string, use func(dir string) error) error { return salvage(dir, use) }
+// ReadSalvaged is Salvage for who only wants to read: nothing changes, whatever use does.
+func ReadSalvaged(dir string, use func(dir string) error) error { return salvage(dir, use) }
 
 func salvage(dir string, use func(dir string) error) error {
 	temp := filepath.Join(dir, RestoreTemp) // which the next open removes, if this process dies

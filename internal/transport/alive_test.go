@@ -14,11 +14,11 @@ import (
 func TestSignsOfLifeAreSpread(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients = 1000
-		s := &Stream{purpose: wire.Client, timeout: guestTimeout}
+		s := &Stream{purpose: wire.Client, timeout: clientTimeout}
 		moments := make(map[time.Time]int)
 		for range clients {
 			at := time.Now().Add(s.aliveIn(true))
-			moments[at.Truncate(pace.Beat)]++
+			moments[at.Truncate(pace.Tick)]++
 		}
 		for at, n := range moments {
 			if n > clients/20 {
@@ -26,7 +26,7 @@ func TestSignsOfLifeAreSpread(t *testing.T) {
 			}
 		}
 		time.Sleep(s.aliveIn(true))
-		if d := s.aliveIn(false); d != guestTimeout/aliveFactor {
+		if d := s.aliveIn(false); d != clientTimeout/aliveFactor {
 			t.Errorf("the next time is after %v", d)
 		}
 		node := &Stream{purpose: wire.Control, timeout: time.Second}

@@ -31,12 +31,12 @@ const (
 
 // line is what this node knows of its own way to a peer.
 type line struct {
-	fault error     // why the peer did not answer when it was dialled last; nil = it did
-	at    time.Time // when that was; after faultLasts it says nothing, since a line that is needed is tried all the time
-	hold  time.Time // it is not tried again before, because it loses what is large
-	told  bool      // that it is broken
-	pause time.Duration
-	next  time.Time // nobody is asked for a relay before
+	fault     error     // why the peer did not answer when it was dialled last; nil = it did
+	at        time.Time // when that was; after faultLasts it says nothing, since a line that is needed is tried all the time
+	notBefore time.Time // it is not tried again before, because it loses what is large
+	told      bool      // that it is broken
+	pause     time.Duration
+	next      time.Time // nobody is asked for a relay before
 }
 
 var errStraight = errors.New("the line is back, so no relay is needed")
@@ -64,7 +64,7 @@ func (p *peer) isCut() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l, now := &p.mu.line, time.Now()
-	return l.fault != nil && (now.Sub(l.at) < faultLasts || now.Before(l.hold)) && p.mu.listed && !now.Before(l.next)
+	return l.fault != nil && (now.Sub(l.at) < faultLasts || now.Before(l.notBefore)) && p.mu.listed && !now.Before(l.next)
 }
 
 // around opens a stream to the peer through another member. If that fails, the error is that of the line.
@@ -162,7 +162,7 @@ func (t *Transport) relay(ctx context.Context, by, to raft.ServerID) (net.Conn, 
 // other side for gone; calls that were on their way have no answer and are made again.
 func (l *link) straighten(s *Stream) {
 	l.p.mu.Lock()
-	pause := time.Until(l.p.mu.line.hold)
+	pause := time.Until(l.p.mu.line.notBefore)
 	l.p.mu.Unlock()
 	if pause > 0 {
 		l.p.tellBroken(s.by, errNarrow)

@@ -17,11 +17,11 @@ type ownCertificate struct {
 	given bool     // there are functions that give others
 
 	mu    sync.Mutex
-	asked [2]question // as a server, as a client
+	asked [2]certificateRequest // as a server, as a client
 }
 
-// question is what the user's function was last asked for a certificate, and how long that is good which it gave.
-type question struct {
+// certificateRequest is what the user's function was last asked for a certificate, and how long that is good which it gave.
+type certificateRequest struct {
 	again func() (*tls.Certificate, error)
 	good  validity
 }
@@ -55,7 +55,7 @@ func (o *ownCertificate) ask(side int, get func() (*tls.Certificate, error)) (*t
 	if err == nil && c != nil {
 		good := validityOf(c)
 		o.mu.Lock()
-		o.asked[side] = question{get, good}
+		o.asked[side] = certificateRequest{get, good}
 		o.mu.Unlock()
 	}
 	return c, err

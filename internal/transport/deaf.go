@@ -49,11 +49,11 @@ func (p *peer) narrow(relayed bool) {
 	l, now := &p.mu.line, time.Now()
 	switch {
 	case relayed:
-		l.fault, l.hold = nil, time.Time{}
+		l.fault, l.notBefore = nil, time.Time{}
 	case p.t.leads.Load() != 0 && now.Sub(p.mu.progress.heard) > p.t.streamTimeout:
 		// It does not answer what is short either, so it is busy, or gone.
 	default:
-		l.fault, l.at, l.hold = errNarrow, now, now.Add(narrowLasts)
+		l.fault, l.at, l.notBefore = errNarrow, now, now.Add(narrowLasts)
 	}
 }
 

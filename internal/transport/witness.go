@@ -28,8 +28,8 @@ func (t *Transport) witnessVote(id raft.ServerID, term uint64) (granted bool, ne
 	if t.rests() {
 		return false, 0, errRests
 	}
-	if t.c.Truce != nil {
-		if err := t.c.Truce.Wait(t.ctx); err != nil {
+	if t.c.ReadLease != nil {
+		if err := t.c.ReadLease.Wait(t.ctx); err != nil {
 			return false, 0, err
 		}
 	}
@@ -83,8 +83,8 @@ const takesMost = 3
 func (t *Transport) Progress(id raft.ServerID) (p witness.Progress, silent time.Duration) {
 	t.mu.Lock()
 	peer, term, began := t.mu.peers[id], t.leads.Load(), time.Now()
-	if t.mu.reign != nil {
-		began = t.mu.reign.began
+	if t.mu.leaderTerm != nil {
+		began = t.mu.leaderTerm.began
 	}
 	t.mu.Unlock()
 	silent = time.Since(began)
@@ -124,7 +124,7 @@ func (t *Transport) beside() (match uint64, silent time.Duration) {
 // witnessAppend answers for the witness. Entries are acknowledged when the other node has them, or when this one is alone. Until then raft
 // waits, as it does for a peer that is down.
 func (t *Transport) witnessAppend(id raft.ServerID, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	ctx, err := t.reignOf(args.Term)
+	ctx, err := t.termContext(args.Term)
 	if err != nil {
 		return err
 	}
@@ -177,10 +177,10 @@ func (t *Transport) witnessHas(ctx context.Context, id raft.ServerID, term, inde
 	}
 }
 
-// witnessCall answers confirm rounds: while this node is alone nobody else can be elected. It promises no truce.
+// witnessCall answers confirm rounds: while this node is alone nobody else can be elected. It promises no read lease.
 func (t *Transport) witnessCall(ctx context.Context, id raft.ServerID, k wire.Kind, payload []byte) ([]byte, error) {
 	v := t.c.Witness
-	if v == nil || k != wire.KindConfirm && k != wire.KindTruce || len(payload) < 8 {
+	if v == nil || k != wire.KindConfirm && k != wire.KindReadLease || len(payload) < 8 {
 		return nil, fmt.Errorf("%w: a witness answers no calls", ErrNotSent)
 	}
 	term := binary.LittleEndian.Uint64(payload)

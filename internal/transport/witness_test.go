@@ -76,7 +76,7 @@ func withWitness(t *testing.T) (x *Transport, r *register, id raft.ServerID, oth
 	p.set(raft.Leader, 3, "n1.a")
 	x.Attach(p)
 	x.SetPeers(p.servers.Servers)
-	if _, err := x.reignOf(3); err != nil {
+	if _, err := x.termContext(3); err != nil {
 		t.Fatal(err)
 	}
 	return x, r, id, x.peer("n2.a", "n2:1")

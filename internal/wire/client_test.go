@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby/fence"
+	"github.com/chubbygo/chubby/internal/allocs"
 	"github.com/chubbygo/chubby/internal/command"
-	"github.com/chubbygo/chubby/internal/frugal"
 )
 
 var storedFile = Stored{Path: "/a", Data: []byte("x"), Stat: command.Stat{
@@ -35,7 +35,7 @@ func message[T any](name string, encode func([]byte, *T) []byte, parse func([]by
 }
 
 func clientMessages() []clientMessage {
-	touch := Touch{InTouch: true, Leader: "n1.a"}
+	contact := Contact{InContact: true, Leader: "n1.a"}
 	query := Query{Kind: QueryGrant, Path: "/a", Session: 1, Seq: 2, Sequencer: fence.Sequencer{Cell: "c", Epoch: 3, Path: "/b", Mode: fence.Shared, Generation: 4}}
 	answer := Answer{
 		Code: command.NotFound, Revision: 9, Entry: storedFile, Entries: []Stored{storedFile, {Path: "/d", Stat: command.Stat{Dir: true}}},
@@ -48,8 +48,8 @@ func clientMessages() []clientMessage {
 	timed.TTL = 1000
 	var all []clientMessage
 	for _, list := range [][]clientMessage{
-		message("touch", AppendTouch, ParseTouch, Touch{}, touch),
-		message("attached", AppendAttached, ParseAttached, Attached{Touch: touch, Epoch: 5, Principal: "alice", Heartbeat: time.Second, ValueBytes: 1, PathBytes: 2, Depth: 3}),
+		message("touch", AppendContact, ParseContact, Contact{}, contact),
+		message("attached", AppendAttached, ParseAttached, Attached{Contact: contact, Epoch: 5, Principal: "alice", Heartbeat: time.Second, ValueBytes: 1, PathBytes: 2, Depth: 3}),
 		message("opening", AppendOpening, ParseOpening, Opening{Name: "s", Lease: 1, Grace: 2}),
 		message("opened", AppendOpened, ParseOpened, Opened{Session: 1, Revision: 2}),
 		message("query", AppendQuery, ParseQuery, query, Query{Kind: QueryEntry, Path: "/"}),
@@ -60,10 +60,10 @@ func clientMessages() []clientMessage {
 		message("list", AppendListCall, ParseListCall, ListCall{Number: 3, Query: Query{Kind: QueryList, Path: "/a", After: "/a/b", Most: 9}}, ListCall{Query: Query{Kind: QueryList, Path: "/a", Most: 9, Bytes: 10}}),
 		message("more", AppendMoreCall, ParseMoreCall, MoreCall{Number: 3, Most: 9}),
 		message("listed", AppendListed, ParseListed, Answer{Owners: true}, Answer{Revision: 9, Entries: []Stored{owned}, More: true, Owners: true}),
-		message("truce", AppendTruce, ParseTruce, Truce{Term: 1, For: time.Second, Round: 2}),
+		message("truce", AppendReadLease, ParseReadLease, ReadLease{Term: 1, For: time.Second, Round: 2}),
 		message("recent", AppendRecent, ParseRecent, Recent{Index: 1, Age: time.Second}),
 		message("watch", AppendWatchCall, ParseWatchCall, WatchCall{Number: 1, Path: "/a", Recursive: true, From: 2}),
-		message("watched", AppendWatched, ParseWatched, Watched{}, Watched{Touch: touch, Now: 1, Done: 2, Led: true, Events: []Event{{1, "/a", 2, storedFile}, {2, "/b", 3, Stored{}}}}, Watched{Events: []Event{{1, "/a", 2, owned}}, Owners: true},
+		message("watched", AppendWatched, ParseWatched, Watched{}, Watched{Contact: contact, Now: 1, Done: 2, Led: true, Events: []Event{{1, "/a", 2, storedFile}, {2, "/b", 3, Stored{}}}}, Watched{Events: []Event{{1, "/a", 2, owned}}, Owners: true},
 			Watched{Events: []Event{{1, "/a", 2, timed}}, Owners: true, TTLs: true}),
 		message("owner", AppendOwner, ParseOwner, Owner{Kind: OwnerReleased, Session: 1, Seq: 2, Generation: 3}),
 		message("number", func(b []byte, n *uint64) []byte { return AppendNumber(b, *n) }, ParseNumber, uint64(7)),
@@ -116,7 +116,7 @@ func FuzzClientMessage(f *testing.F) {
 		f.Add(uint8(i), m.encode(nil, m.sample))
 	}
 	f.Fuzz(func(t *testing.T, which uint8, b []byte) {
-		defer frugal.Watch(t)()
+		defer allocs.Watch(t)()
 		m := all[int(which)%len(all)]
 		x, err := m.parse(bytes.Clone(b))
 		if err != nil {

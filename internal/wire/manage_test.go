@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/frugal"
+	"github.com/chubbygo/chubby/internal/allocs"
 	"github.com/chubbygo/chubby/internal/wire"
 )
 
@@ -68,7 +68,7 @@ func FuzzManage(f *testing.F) {
 		f.Add(byte(i), c.encode())
 	}
 	f.Fuzz(func(t *testing.T, which byte, b []byte) {
-		defer frugal.Watch(t)()
+		defer allocs.Watch(t)()
 		c := manageCodecs[int(which)%len(manageCodecs)]
 		if _, again, err := c.again(bytes.Clone(b)); err == nil && !bytes.Equal(again, b) {
 			t.Errorf("%s %x decodes and encodes to %x", c.name, b, again)

@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/chubbygo/chubby/internal/frugal"
+	"github.com/chubbygo/chubby/internal/allocs"
 	"github.com/chubbygo/chubby/internal/wire"
 )
 
@@ -67,7 +67,7 @@ func FuzzParseMember(f *testing.F) {
 	f.Add(wire.AppendMemberAnswer(nil, &memberAnswer))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		defer frugal.Watch(t)()
+		defer allocs.Watch(t)()
 		if c, err := wire.ParseMemberCall(bytes.Clone(b)); err == nil {
 			if again := wire.AppendMemberCall(nil, &c); !bytes.Equal(again, b) {
 				t.Errorf("call %x decodes and encodes to %x", b, again)

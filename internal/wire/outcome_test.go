@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"testing"
 
+	"github.com/chubbygo/chubby/internal/allocs"
 	"github.com/chubbygo/chubby/internal/command"
-	"github.com/chubbygo/chubby/internal/frugal"
 )
 
 // Outcomes of forwarded commands survive the wire, and nothing else is taken for one.
@@ -13,7 +13,7 @@ func FuzzParseOutcome(f *testing.F) {
 	f.Add(AppendOutcome(nil, Applied, &command.Result{Code: command.Conflict, Revision: 7}))
 	f.Add([]byte{byte(Refused), byte(Unknown)})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		defer frugal.Watch(t)()
+		defer allocs.Watch(t)()
 		s, r, rest, err := ParseOutcome(b)
 		if err != nil {
 			return

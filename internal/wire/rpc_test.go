@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chubbygo/chubby/internal/frugal"
+	"github.com/chubbygo/chubby/internal/allocs"
 	"github.com/chubbygo/chubby/internal/wire"
 )
 
@@ -18,7 +18,7 @@ func FuzzNextCommand(f *testing.F) {
 	f.Add(wire.AppendCommand(wire.AppendCommand(nil, true, []byte("abc")), false, nil))
 	f.Add([]byte{0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		defer frugal.Watch(t)()
+		defer allocs.Watch(t)()
 		var again []byte
 		rest := b
 		for len(rest) > 0 {
@@ -100,7 +100,7 @@ func FuzzParseKeepAlive(f *testing.F) {
 	f.Add(wire.AppendKeepAlive(nil, &wire.KeepAlive{}))
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		defer frugal.Watch(t)()
+		defer allocs.Watch(t)()
 		k, err := wire.ParseKeepAlive(bytes.Clone(b))
 		if err == nil && !bytes.Equal(wire.AppendKeepAlive(nil, &k), b) {
 			t.Fatalf("%x is %+v", b, k)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/frugal"
+	"github.com/chubbygo/chubby/internal/allocs"
 	"github.com/chubbygo/chubby/internal/wire"
 )
 
@@ -103,7 +103,7 @@ func FuzzRaftMessage(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, which uint8, b []byte) {
-		defer frugal.Watch(t)()
+		defer allocs.Watch(t)()
 		m := all[int(which)%len(all)]
 		x, err := m.decode(bytes.Clone(b))
 		if err != nil {
@@ -249,7 +249,7 @@ func FuzzHello(f *testing.F) {
 	b, _ = wire.AppendWelcome(nil, &wire.Welcome{Server: "n1.a", Fault: &wire.Fault{Text: "no"}})
 	f.Add(b)
 	f.Fuzz(func(t *testing.T, b []byte) {
-		defer frugal.Watch(t)()
+		defer allocs.Watch(t)()
 		r := bytes.NewReader(b)
 		if h, err := wire.ReadHello(r); err == nil {
 			if got, err := wire.AppendHello(nil, h); err != nil || !bytes.Equal(got, b[:len(b)-r.Len()]) {
@@ -274,7 +274,7 @@ func FuzzHello(f *testing.F) {
 func FuzzFrame(f *testing.F) {
 	f.Add(frame(wire.TypeAnswer, 1, "x"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		defer frugal.Watch(t)()
+		defer allocs.Watch(t)()
 		var buf [wire.HeaderLen]byte
 		r := bytes.NewReader(b)
 		h, err := wire.ReadHeader(r, wire.MaxRPCPayload, &buf)

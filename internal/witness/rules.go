@@ -32,7 +32,7 @@ type Grant struct {
 	Witness raft.ServerID // that granted it
 	Term    uint64        // in which this node was alone last
 	Alone   bool          // it still is
-	Held    bool          // while alone: nothing more is acknowledged but what the other node has
+	Frozen  bool          // while alone: nothing more is acknowledged but what the other node has
 	Acked   uint64        // what was acknowledged to it alone in that term
 }
 
@@ -41,7 +41,7 @@ func (g *Grant) Begin(id raft.ServerID, term uint64) {
 	if g.Witness != id || g.Term != term {
 		*g = Grant{Witness: id, Term: term}
 	}
-	g.Alone, g.Held = true, false
+	g.Alone, g.Frozen = true, false
 }
 
 // In reports whether this node goes on alone in a term, by the word of this witness: another one knows nothing of it.
@@ -55,7 +55,7 @@ func (g *Grant) Acknowledges(id raft.ServerID, term, index, match uint64) bool {
 	if match >= index {
 		return true
 	}
-	if !g.In(id, term) || g.Held {
+	if !g.In(id, term) || g.Frozen {
 		return false
 	}
 	g.Acked = max(g.Acked, index)

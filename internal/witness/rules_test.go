@@ -31,7 +31,7 @@ func TestGrant(t *testing.T) {
 	const w, term = "witness/1", 5
 	alone := Grant{Witness: w, Term: term, Alone: true, Acked: 8}
 	held, over := alone, alone
-	held.Held, over.Alone = true, false
+	held.Frozen, over.Alone = true, false
 	for _, c := range []struct {
 		name         string
 		grant        Grant
@@ -73,9 +73,9 @@ func TestGrantAgain(t *testing.T) {
 	var g Grant
 	g.Begin("witness/1", 5)
 	g.Acknowledges("witness/1", 5, 9, 0)
-	g.Alone, g.Held = false, true
+	g.Alone, g.Frozen = false, true
 	g.Begin("witness/1", 5)
-	if !g.In("witness/1", 5) || g.Held || g.Shared("witness/1", 5, Progress{Match: 8, Own: 8}) {
+	if !g.In("witness/1", 5) || g.Frozen || g.Shared("witness/1", 5, Progress{Match: 8, Own: 8}) {
 		t.Errorf("alone again: %+v", g)
 	}
 	g.Begin("witness/1", 6)

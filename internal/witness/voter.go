@@ -180,11 +180,11 @@ func (v *Voter) Acknowledge(id raft.ServerID, term, index, match uint64) (ok boo
 	return false, v.next()
 }
 
-// Hold has the witness acknowledge nothing more to this node alone, so that the other one gets to have all that it did, or lets it go on.
-func (v *Voter) Hold(on bool) {
+// Freeze has the witness acknowledge nothing more to this node alone, so that the other one gets to have all that it did, or lets it go on.
+func (v *Voter) Freeze(on bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.mu.grant.Held = on
+	v.mu.grant.Frozen = on
 	v.change()
 }
 

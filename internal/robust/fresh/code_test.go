@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/chubbygo/chubby/internal/join"
-	"github.com/chubbygo/chubby/internal/reign"
+	"github.com/chubbygo/chubby/internal/leadership"
 	"github.com/chubbygo/chubby/internal/storage"
 	"github.com/chubbygo/chubby/internal/transport"
 )
@@ -75,7 +75,7 @@ func (m mix) answer(j int, d disk) join.Heard {
 	if d.number == 0 {
 		return join.Heard{Err: errors.New("silent")}
 	}
-	a := reign.FoundAnswer{Cell: "test", ID: pods[j], Server: serverOf(j, d.number), Peers: pods[:3], Confirms: !m[j]}
+	a := leadership.FoundAnswer{Cell: "test", ID: pods[j], Server: serverOf(j, d.number), Peers: pods[:3], Confirms: !m[j]}
 	switch {
 	case d.role == holds && d.list != 0:
 		a.Holds = d.list.founding()

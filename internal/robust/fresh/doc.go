@@ -1,6 +1,6 @@
 // Package fresh searches small worlds in whole: everything that can happen, in every order, to three nodes that found their cell with
 // Peers, to processes that find each other by a name with Expect, and to the raft of a cell whose disks are lost and replaced. The nodes
-// decide by the functions that real ones have, join.Seeker.Judge and reign.Claim.Judge, so a change of these is searched with the next
+// decide by the functions that real ones have, join.Seeker.Judge and leadership.Claim.Judge, so a change of these is searched with the next
 // test.
 //
 // What can happen: nodes stop and start; answers are as old as they like to be; disks are lost, and old ones come back; a node of

@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/reign"
+	"github.com/chubbygo/chubby/internal/leadership"
 )
 
 // The world of a founded cell: raft with its elections, entries and changes of voters, while disks are lost and fresh ones take
@@ -66,9 +66,9 @@ type server struct {
 	backed uint8 // who votes for it in its term, a bit for each; 0 = it is no candidate
 }
 
-// reignOf is the leader of one term. Whatever it sends is a beginning of its log, so this stands for all its messages, late and
+// termLeader is the leader of one term. Whatever it sends is a beginning of its log, so this stands for all its messages, late and
 // repeated ones too.
-type reignOf struct {
+type termLeader struct {
 	leader uint8 // 1 + the server; 0 = none
 	leads  bool  // by its own belief
 	log    book
@@ -79,7 +79,7 @@ type reignOf struct {
 // cellState is a state of that world.
 type cellState struct {
 	server [serversMost]server
-	reign  [termsMost + 1]reignOf
+	terms  [termsMost + 1]termLeader
 	safe   book           // what was committed, and so perhaps acknowledged
 	since  [logMost]uint8 // the first term in which it was
 	writes uint8
@@ -130,10 +130,10 @@ func (m voting) next(s cellState, emit emit[cellState]) {
 		}
 	}
 	for term := uint8(1); term <= m.terms; term++ {
-		if s.reign[term].leader != 0 {
+		if s.terms[term].leader != 0 {
 			m.send(s, term, then)
 		}
-		if s.reign[term].leads && s.reign[term].log.n < logMost {
+		if s.terms[term].leads && s.terms[term].log.n < logMost {
 			m.offer(s, term, then)
 		}
 	}
@@ -176,8 +176,8 @@ func (m voting) lose(s cellState, i int, then after) {
 
 // depose has server i lead no more.
 func (s *cellState) depose(i int) {
-	for term := range s.reign {
-		if r := &s.reign[term]; int(r.leader) == i+1 {
+	for term := range s.terms {
+		if r := &s.terms[term]; int(r.leader) == i+1 {
 			r.leads, r.has, r.done = false, [serversMost]uint8{}, 0
 		}
 	}
@@ -188,7 +188,7 @@ func (m voting) stand(s cellState, i int, then after) {
 	me, v := s.server[i], s.server[i].log.voters()
 	if me.backed != 0 && 2*bits.OnesCount8(me.backed&v) > bits.OnesCount8(v) {
 		t := s
-		r := &t.reign[me.term]
+		r := &t.terms[me.term]
 		switch {
 		case r.leader != 0:
 			t.broken = twoLeaders
@@ -197,13 +197,13 @@ func (m voting) stand(s cellState, i int, then after) {
 		case me.log.n == logMost:
 			return
 		default:
-			*r = reignOf{leader: uint8(i + 1), leads: true}
+			*r = termLeader{leader: uint8(i + 1), leads: true}
 			t.server[i].backed = 0
 			t.propose(me.term, 0)
 		}
 		then(t, "$i leads", i, i)
 	}
-	for _, r := range s.reign {
+	for _, r := range s.terms {
 		if r.leads && int(r.leader) == i+1 {
 			return
 		}
@@ -248,7 +248,7 @@ func (m voting) vote(s cellState, i int, then after) {
 
 // send has the log of a leader arrive, perhaps late.
 func (m voting) send(s cellState, term uint8, then after) {
-	r := &s.reign[term]
+	r := &s.terms[term]
 	for i := range s.server {
 		me := &s.server[i]
 		if int(r.leader) == i+1 || !me.there || me.term > term || i < 3 && r.log.voters()>>i&1 == 0 ||
@@ -262,7 +262,7 @@ func (m voting) send(s cellState, term uint8, then after) {
 		}
 		t.server[i].term, t.server[i].backed, t.server[i].log = term, 0, r.log
 		if r.leads {
-			t.reign[term].has[i] = r.log.n
+			t.terms[term].has[i] = r.log.n
 			t.commit(term)
 		}
 		then(t, "$i hears all from $j", i, int(r.leader-1))
@@ -271,7 +271,7 @@ func (m voting) send(s cellState, term uint8, then after) {
 
 // propose has the leader of a term add an entry.
 func (s *cellState) propose(term uint8, e entry) {
-	r := &s.reign[term]
+	r := &s.terms[term]
 	l := &s.server[r.leader-1]
 	l.log.add(entry(term)<<8 | e)
 	r.log, r.has[r.leader-1] = l.log, l.log.n
@@ -280,7 +280,7 @@ func (s *cellState) propose(term uint8, e entry) {
 
 // commit notes what the leader of a term may call committed.
 func (s *cellState) commit(term uint8) {
-	r := &s.reign[term]
+	r := &s.terms[term]
 	v := r.log.voters()
 	for k := r.log.n; k > r.done && r.log.e[k-1].term() == term; k-- {
 		have := 0
@@ -311,7 +311,7 @@ func (s *cellState) commit(term uint8) {
 
 // offer has the leader of a term write, and replace members.
 func (m voting) offer(s cellState, term uint8, then after) {
-	r := &s.reign[term]
+	r := &s.terms[term]
 	l, v := int(r.leader-1), r.log.voters()
 	offer := func(e entry, text string, i int) {
 		t := s
@@ -358,14 +358,14 @@ func (s *cellState) grants(v uint8, old int) bool {
 	const after = time.Minute
 	id := func(i int) raft.ServerID { return raft.ServerID(fmt.Sprint(pods[s.server[i].pod], ".", i)) }
 	var list []raft.Server
-	seen := make(map[raft.ServerID]reign.Pulse)
+	seen := make(map[raft.ServerID]leadership.Pulse)
 	for i := range s.server {
 		if v>>i&1 != 0 {
 			list = append(list, raft.Server{ID: id(i)})
-			seen[id(i)] = reign.Pulse{Answers: s.server[i].there && i != old, Lasts: after}
+			seen[id(i)] = leadership.Pulse{Answers: s.server[i].there && i != old, Lasts: after}
 		}
 	}
-	_, err := reign.Claim{Old: id(old)}.Judge(list, seen, after)
+	_, err := leadership.Claim{Old: id(old)}.Judge(list, seen, after)
 	return err == nil
 }
 
@@ -378,8 +378,8 @@ func (s *cellState) forget() {
 		}
 	}
 	for term := range oldest {
-		if r := &s.reign[term]; r.leader != 0 && !r.leads {
-			*r = reignOf{leader: 1}
+		if r := &s.terms[term]; r.leader != 0 && !r.leads {
+			*r = termLeader{leader: 1}
 		}
 	}
 }

@@ -175,7 +175,7 @@ type world struct {
 	server [serversMost]server
 	reg    register
 	fly    [serversMost]flight
-	reign  [termsMost + 1]struct { // what the leader of a term has sent, which may still arrive
+	terms  [termsMost + 1]struct { // what the leader of a term has sent, which may still arrive
 		leader uint8 // 1 + the server
 		log    book
 	}
@@ -246,7 +246,7 @@ func (m model) next(w world, out emit) {
 	}
 	m.store(w, then)
 	for term := uint8(1); term <= m.terms; term++ {
-		if w.reign[term].leader != 0 {
+		if w.terms[term].leader != 0 {
 			m.arrive(w, term, then)
 		}
 	}
@@ -303,7 +303,7 @@ func (m model) elect(w world, i int, then emit) {
 	}
 	if s.role == candidate && s.log.n < logMost && v.most(s.backed, m.alone(s)) {
 		t := w
-		r := &t.reign[s.term]
+		r := &t.terms[s.term]
 		if r.leader != 0 {
 			t.broken = twoLeaders
 		}
@@ -436,7 +436,7 @@ func (w *world) commit(i int, k uint8) {
 func (w world) propose(i int, v voters, then emit, text string) {
 	s := &w.server[i]
 	s.log.add(entry(s.term)<<termAt | entry(v))
-	w.reign[s.term].log = s.log
+	w.terms[s.term].log = s.log
 	then(w, text, i)
 }
 
@@ -528,7 +528,7 @@ func (m model) store(w world, then emit) {
 
 // arrive has a beginning of a leader's log arrive at another server, perhaps late. Raft sends nothing shorter than what both have.
 func (m model) arrive(w world, term uint8, then emit) {
-	r := &w.reign[term]
+	r := &w.terms[term]
 	l := int(r.leader) - 1
 	for i := range w.server {
 		s := &w.server[i]
@@ -601,7 +601,7 @@ func (w *world) forget() {
 		}
 	}
 	for term := range oldest {
-		w.reign[term].leader, w.reign[term].log = 0, book{}
+		w.terms[term].leader, w.terms[term].log = 0, book{}
 	}
 	for k := range w.safe.n {
 		if t := w.since[k]; t > 1 && t < oldest {

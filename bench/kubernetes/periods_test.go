@@ -1,0 +1,35 @@
+//go:build linux
+
+package main
+
+import (
+	"fmt"
+	"testing"
+	"time"
+)
+
+// Two leaders at once are found, also if their lines come late, and so is the time without one.
+func TestPeriods(t *testing.T) {
+	then := now() - time.Minute
+	line := func(word string, second int) string {
+		return fmt.Sprint(word, " ", int64(then+time.Duration(second)*time.Second))
+	}
+	var r periods
+	r.heard("a", line("leads", -5))
+	r.heard("b", line("leads", 13))
+	r.heard("a", line("ends", 10))
+	if who, err := r.leader(); who != "b" {
+		t.Errorf("%q leads, %v", who, err)
+	}
+	if leaders, longest, err := r.since(then); leaders != 2 || longest != 3*time.Second || err != nil {
+		t.Errorf("%d led, %v without a leader, %v", leaders, longest, err)
+	}
+	r.heard("c", line("leads", 20))
+	if who, err := r.leader(); err == nil {
+		t.Errorf("only %q leads, but two do", who)
+	}
+	r.heard("b", line("ends", 21))
+	if _, _, err := r.since(then); err == nil {
+		t.Error("two led for a second, and nobody says so")
+	}
+}

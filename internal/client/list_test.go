@@ -1,0 +1,71 @@
+package client_test
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/chubbygo/chubby/internal/command"
+	"github.com/chubbygo/chubby/internal/fault"
+	"github.com/chubbygo/chubby/internal/level"
+	"github.com/chubbygo/chubby/internal/memnet"
+	"github.com/chubbygo/chubby/internal/transport"
+	"github.com/chubbygo/chubby/internal/wire"
+)
+
+// A member of an older release gives a directory whole, which serves whoever wants it in parts as well.
+func TestListOfOlderMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := memnet.New()
+		m := newMember(t, net, "a", 1, 1)
+		m.on(wire.KindList, answer(nil, transport.ErrNoHandler))
+		whole := wire.Answer{Revision: 7, Entry: command.Entry{Path: "/d", Stat: command.Stat{Dir: true, Children: 3}}}
+		for _, path := range []string{"/d/a", "/d/b", "/d/c"} {
+			whole.Entries = append(whole.Entries, command.Entry{Path: path})
+		}
+		m.on(wire.KindQuery, answer(wire.AppendAnswer(nil, &whole), nil))
+		c, _ := dial(t, config(net, m))
+		for _, q := range []struct {
+			after string
+			most  uint32
+			want  []string
+		}{
+			{"", 0, []string{"/d/a", "/d/b", "/d/c"}},
+			{"", 2, []string{"/d/a", "/d/b", "/d/c"}}, // more than was asked for, and no more to come
+			{"/d/a", 1, []string{"/d/b", "/d/c"}},
+			{"/d/c", 1, nil},
+		} {
+			a, err := c.Query(t.Context(), wire.Query{Kind: wire.QueryList, Path: "/d", After: q.after, Most: q.most})
+			var got []string
+			for _, e := range a.Entries {
+				got = append(got, e.Path)
+			}
+			if err != nil || a.More || !slices.Equal(got, q.want) {
+				t.Errorf("after %q, at most %d: %q, more: %v, %v, want %q", q.after, q.most, got, a.More, err, q.want)
+			}
+		}
+	})
+}
+
+// What a member of an older release cannot read is not sent, and the caller learns why. What it can goes on as ever.
+func TestCallsForOlderMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := memnet.New()
+		m := newMemberOf(t, net, "a", 1, 1, level.Contents-1)
+		c, _ := dial(t, config(net, m))
+		create := func(kind command.Kind) error {
+			_, err := c.Propose(t.Context(), command.Append(nil, &command.Command{Kind: kind, Session: 7, Seq: 1, Path: "/a"}), false, nil)
+			return err
+		}
+		if err := create(command.KindCreateFor); !errors.Is(err, fault.ErrConflict) || errors.Is(err, fault.ErrUncertain) || m.times(wire.KindPropose) > 0 {
+			t.Errorf("a file with a TTL: %v", err)
+		}
+		if err := create(command.KindCreate); err != nil {
+			t.Error(err)
+		}
+		if _, err := c.Query(t.Context(), wire.Query{Kind: wire.QueryList, Path: "/d", Most: 1, Bytes: 1}); !errors.Is(err, fault.ErrConflict) || m.times(wire.KindList) > 0 {
+			t.Errorf("a list with contents: %v", err)
+		}
+	})
+}

@@ -1,0 +1,55 @@
+package client
+
+import (
+	"context"
+	"errors"
+
+	"github.com/chubbygo/chubby/internal/rule"
+	"github.com/chubbygo/chubby/internal/transport"
+	"github.com/chubbygo/chubby/internal/wire"
+)
+
+// Locks asks how locks stand.
+func (r *Cell) Locks(ctx context.Context, c *wire.LocksCall) (*wire.LocksAnswer, error) {
+	var a wire.LocksAnswer
+	payload := wire.AppendLocksCall(nil, c)
+	older := false
+	err := r.try(ctx, nil, r.opts.MaxRetries, func(home *memberConn, _ bool) verdict {
+		m := r.newer(home)
+		b, err := m.call(ctx, wire.KindLocks, payload, wire.CallTime)
+		if older = errors.Is(answerIn(err), transport.ErrNoHandler); older {
+			return verdict{done: true, err: m.older()}
+		}
+		if err != nil {
+			return faultVerdict(err, true)
+		}
+		if a, err = wire.ParseLocksAnswer(b); err != nil {
+			m.stream.Fail(err)
+			return verdict{err: err}
+		}
+		return verdict{done: true}
+	})
+	if older && !c.Below {
+		return r.oldLock(ctx, c.Path)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &a, nil
+}
+
+// oldLock asks members of the first release about one lock. They know neither for how long it has been held, nor who waits where.
+func (r *Cell) oldLock(ctx context.Context, path string) (*wire.LocksAnswer, error) {
+	a, err := r.Query(ctx, wire.Query{Kind: wire.QueryLock, Path: path})
+	if err == nil {
+		err = rule.AnswerError(r.principal, &a)
+	}
+	if err != nil {
+		return nil, err
+	}
+	l := wire.LockAt{Path: path, State: a.Lock, Ahead: a.Lock.Waiters, Held: make([]wire.HeldTime, len(a.Lock.Holders))}
+	for i := range l.Held {
+		l.Held[i].AtLeast = true
+	}
+	return &wire.LocksAnswer{Revision: a.Revision, Locks: []wire.LockAt{l}}, nil
+}

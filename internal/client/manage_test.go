@@ -1,0 +1,181 @@
+package client_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/client"
+	"github.com/chubbygo/chubby/internal/fault"
+	"github.com/chubbygo/chubby/internal/memnet"
+	"github.com/chubbygo/chubby/internal/transport"
+	"github.com/chubbygo/chubby/internal/wire"
+)
+
+// managed is what a member answers that did what was asked.
+func managed(state uint8) []byte {
+	return wire.AppendManageAnswer(nil, &wire.MemberAnswer{State: state, Servers: []wire.MemberServer{{Server: "s-a", Leader: true}}})
+}
+
+// Members of an older release say so at once, and what they can tell about a lock they tell.
+func TestOlderMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := memnet.New()
+		a := newMember(t, net, "a", 1, 1)
+		unknown := answer(nil, fmt.Errorf("%w: no such kind", transport.ErrNoHandler))
+		for _, k := range []wire.Kind{wire.KindManage, wire.KindBackup, wire.KindLocks} {
+			a.on(k, unknown)
+		}
+		r, _ := dial(t, config(net, a))
+		began := time.Now()
+		ctx := within(t, time.Minute)
+		_, err := r.Manage(ctx, &wire.MemberCall{Op: wire.MemberList})
+		_, err2 := r.Locks(ctx, &wire.LocksCall{Path: "/", Below: true, Most: 1})
+		for call, err := range map[string]error{"Manage": err, "Backup": r.Backup(ctx, io.Discard), "Locks": err2} {
+			if !errors.Is(err, fault.ErrConflict) || !strings.Contains(err.Error(), "the member at a:1 has an older release") {
+				t.Errorf("%s: %v", call, err)
+			}
+		}
+		a.on(wire.KindQuery, answer(wire.AppendAnswer(nil, &wire.Answer{Revision: 5, Lock: wire.LockState{Mode: 1, Generation: 3, Waiters: 2, Holders: []wire.LockHolder{{Session: 7, Name: "x", Since: 3}}}}), nil))
+		l, err := r.Locks(ctx, &wire.LocksCall{Path: "/l"})
+		if err != nil || len(l.Locks) != 1 || l.Locks[0].Ahead != 2 || len(l.Locks[0].Held) != 1 || l.Locks[0].Held[0] != (wire.HeldTime{AtLeast: true}) {
+			t.Errorf("one lock: %+v, %v", l, err)
+		}
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("all that took %v", took)
+		}
+	})
+}
+
+// An operator's call ends with the member's own word, or with what becomes of the next attempt.
+func TestManageOutcomes(t *testing.T) {
+	for name, c := range map[string]struct {
+		first   error // answer to the first attempt; the second succeeds
+		hangUp  bool  // the stream breaks instead
+		want    error
+		again   bool
+		unknown bool
+	}{
+		"refused":                   {first: fault.ErrNoQuorum, want: fault.ErrNoQuorum},
+		"no such member":            {first: fault.ErrNotFound, want: fault.ErrNotFound},
+		"not permitted":             {first: fault.ErrPermission, want: fault.ErrPermission},
+		"no answer yet":             {first: errors.Join(fault.ErrNoQuorum, context.DeadlineExceeded), again: true},
+		"no answer yet, perhaps so": {first: errors.Join(fault.ErrUncertain, context.DeadlineExceeded), again: true},
+		"not the leader":            {first: transport.ErrNotLeader, again: true},
+		"closing":                   {first: fault.ErrClosed, again: true},
+		"perhaps done":              {first: fault.ErrUncertain, want: fault.ErrUncertain},
+		"the stream breaks":         {hangUp: true, again: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				net := memnet.New()
+				a := newMember(t, net, "a", 1, 1)
+				a.on(wire.KindManage, func(context.Context, []byte) ([]byte, error) {
+					if a.times(wire.KindManage) > 1 {
+						return managed(wire.MemberRemoved), nil
+					}
+					if c.hangUp {
+						a.hangUp()
+					}
+					return nil, c.first
+				})
+				r, _ := dial(t, config(net, a))
+				answer, err := r.Manage(within(t, time.Minute), &wire.MemberCall{Op: wire.MemberRemove, Server: "x"})
+				if c.again != (err == nil) || !errors.Is(err, c.want) || c.want != fault.ErrUncertain && errors.Is(err, fault.ErrUncertain) {
+					t.Errorf("%+v, %v, want %v", answer, err, c.want)
+				}
+				if again := a.times(wire.KindManage) > 1; again != c.again {
+					t.Errorf("asked again: %v, want %v", again, c.again)
+				}
+			})
+		})
+	}
+}
+
+// What may have been done and is never answered is uncertain; what only asked is not.
+func TestManageWithoutAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := memnet.New()
+		a := newMember(t, net, "a", 1, 1)
+		a.on(wire.KindManage, func(ctx context.Context, _ []byte) ([]byte, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})
+		r, _ := dial(t, config(net, a))
+		for op, uncertain := range map[wire.MemberOp]bool{wire.MemberList: false, wire.MemberCheck: false, wire.MemberRemove: true, wire.MemberEndSession: true} {
+			_, err := r.Manage(within(t, 30*time.Second), &wire.MemberCall{Op: op})
+			if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, fault.ErrUncertain) != uncertain {
+				t.Errorf("operation %d: %v", op, err)
+			}
+		}
+	})
+}
+
+// strangeNode answers calls by address.
+type strangeNode func(ctx context.Context, k wire.Kind) ([]byte, error)
+
+func (f strangeNode) CallAddr(ctx context.Context, _ string, k wire.Kind, _ []byte) (transport.PeerInfo, []byte, error) {
+	b, err := f(ctx, k)
+	return transport.PeerInfo{}, b, err
+}
+
+// A node of the first release does not know the question, and one that is starting does not know it yet.
+func TestProbeOfOlderNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		older := strangeNode(func(_ context.Context, k wire.Kind) ([]byte, error) {
+			if k == wire.KindFound {
+				return []byte(`{"Cell":"orders","ID":"web-0"}`), nil
+			}
+			return nil, transport.ErrNoHandler
+		})
+		told := client.Probe(within(t, time.Minute), older, []string{"a:1"})
+		if err := told[0].Err; !errors.Is(err, fault.ErrConflict) || !strings.Contains(err.Error(), `node "web-0" of cell "orders" has an older release`) {
+			t.Errorf("an older release: %v", err)
+		}
+		ready := time.Now().Add(time.Second)
+		starting := strangeNode(func(context.Context, wire.Kind) ([]byte, error) {
+			if time.Now().Before(ready) {
+				return nil, transport.ErrNoHandler
+			}
+			return []byte("{}"), nil
+		})
+		if told := client.Probe(within(t, time.Minute), starting, []string{"a:1"}); told[0].Err != nil || string(told[0].Status) != "{}" {
+			t.Errorf("a node that was starting: %s, %v", told[0].Status, told[0].Err)
+		}
+	})
+}
+
+// A backup takes a slow line many times longer than any time-out, and the client's lock does not suffer.
+func TestBackupOverSlowLine(t *testing.T) {
+	slowCell(t, func(t *testing.T, n *chubby.Node, c *chubby.Client, slow func(int)) {
+		value := bytes.Repeat([]byte("x"), 256<<10)
+		for i := range 12 {
+			if _, err := n.Set(t.Context(), fmt.Sprint("/", i), value); err != nil {
+				t.Fatal(err)
+			}
+		}
+		l, err := c.Lock(t.Context(), "/l")
+		if err != nil {
+			t.Fatal(err)
+		}
+		slow(32)
+		began := time.Now()
+		var b bytes.Buffer
+		if err := c.Backup(t.Context(), &b); err != nil {
+			t.Fatalf("after %v: %v", time.Since(began), err)
+		}
+		if took := time.Since(began); took < 90*time.Second || b.Len() < 12*len(value) {
+			t.Errorf("%d bytes took %v", b.Len(), took)
+		}
+		if l.Context().Err() != nil {
+			t.Error("the lock is lost")
+		}
+	})
+}

@@ -1,0 +1,235 @@
+package client_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/chubbygo/chubby/internal/client"
+	"github.com/chubbygo/chubby/internal/command"
+	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/level"
+	"github.com/chubbygo/chubby/internal/memnet"
+	"github.com/chubbygo/chubby/internal/pace"
+	"github.com/chubbygo/chubby/internal/transport"
+	"github.com/chubbygo/chubby/internal/wire"
+)
+
+// member is one as a dialled client sees it. It answers each kind of call as the test says, and else as one that is well
+// and leads a cell in which nothing happens.
+type member struct {
+	*transport.Transport
+	name  string
+	epoch uint64
+	mu    struct {
+		sync.Mutex
+		answers map[wire.Kind]answerer
+		asked   []wire.Kind
+		client  *transport.Stream // the last that came
+	}
+}
+
+type answerer func(ctx context.Context, payload []byte) ([]byte, error)
+
+// newMember starts one at "<name>:1". Cell is what distinguishes it from other cells of one epoch.
+func newMember(t *testing.T, net *memnet.Net, name string, cell byte, epoch uint64) *member {
+	t.Helper()
+	return newMemberOf(t, net, name, cell, epoch, level.Release)
+}
+
+// newMemberOf starts one whose release has a feature level.
+func newMemberOf(t *testing.T, net *memnet.Net, name string, cell byte, epoch uint64, level uint32) *member {
+	t.Helper()
+	m := &member{name: name, epoch: epoch}
+	m.mu.answers = make(map[wire.Kind]answerer)
+	var err error
+	m.Transport, err = transport.New(transport.Config{
+		Server: raft.ServerID("s-" + name), ID: "s-" + name, Network: net.Host(name), Listen: name + ":1", Heartbeat: time.Second, Level: level, ClientHandler: m.admit, Logger: slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.SetCell([16]byte{cell, 15: byte(epoch)})
+	t.Cleanup(func() { _ = m.Close() })
+	return m
+}
+
+func (m *member) admit(s *transport.Stream) (transport.ClientHandler, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.mu.client = s
+	return m, nil
+}
+
+func (m *member) Leave() {}
+
+func (m *member) Call(ctx context.Context, k wire.Kind, payload []byte, send func(context.Context, []byte) error) error {
+	m.mu.Lock()
+	m.mu.asked = append(m.mu.asked, k)
+	f := m.mu.answers[k]
+	m.mu.Unlock()
+	if f == nil {
+		f = m.well(k)
+	}
+	b, err := f(ctx, payload)
+	if err != nil {
+		return err
+	}
+	return send(ctx, b)
+}
+
+// well is how a member answers that has nothing to say.
+func (m *member) well(k wire.Kind) answerer {
+	return func(ctx context.Context, _ []byte) ([]byte, error) {
+		contact := wire.Contact{InContact: true, Leader: "s-" + m.name}
+		switch k {
+		case wire.KindAttach:
+			return wire.AppendAttached(nil, &wire.Attached{Contact: contact, Epoch: m.epoch, Principal: "client", Heartbeat: time.Second}), nil
+		case wire.KindCell:
+			id := m.CellID()
+			return id[:], nil
+		case wire.KindContact:
+			return wire.AppendContact(nil, &contact), nil
+		case wire.KindPropose, wire.KindUrgent:
+			return applied(1), nil
+		case wire.KindQuery:
+			return wire.AppendAnswer(nil, new(wire.Answer)), nil
+		case wire.KindWatch:
+			return wire.AppendWatched(nil, &wire.Watched{Contact: contact}), nil
+		case wire.KindNext:
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+		return nil, nil
+	}
+}
+
+// on has the member answer calls of one kind by f, or nil: as one that is well.
+func (m *member) on(k wire.Kind, f answerer) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.mu.answers[k] = f
+}
+
+// times is how often the member was asked.
+func (m *member) times(k wire.Kind) (n int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, asked := range m.mu.asked {
+		if asked == k {
+			n++
+		}
+	}
+	return n
+}
+
+// hangUp breaks the client's stream.
+func (m *member) hangUp() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.mu.client.Fail(fmt.Errorf("the test hangs up"))
+}
+
+// applied is the answer to a command that the state machine has executed.
+func applied(revision uint64) []byte {
+	return wire.AppendOutcome(nil, wire.Applied, &command.Result{Revision: revision})
+}
+
+func answer(b []byte, err error) answerer {
+	return func(context.Context, []byte) ([]byte, error) { return b, err }
+}
+
+// owner is the Client on the cell.
+type owner struct {
+	anew func() // called when the cell begins anew; nil = nothing to do
+	mu   sync.Mutex
+	news []string // what it was told, in order
+}
+
+func (o *owner) note(format string, args ...any) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.news = append(o.news, fmt.Sprintf(format, args...))
+}
+
+func (o *owner) heard(what string) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return slices.Contains(o.news, what)
+}
+
+func (o *owner) Sessions() []uint64   { return []uint64{7} }
+func (o *owner) Lease() time.Duration { return 12 * time.Second }
+func (o *owner) Ended(session uint64) { o.note("ended %d", session) }
+func (o *owner) Told(w wire.Owner)    { o.note("told %d", w.Seq) }
+func (o *owner) Review()              { o.note("review") }
+func (o *owner) Waits() bool          { return false }
+func (o *owner) Saw(uint64)           {}
+func (o *owner) EndSessions()         { o.note("end sessions") }
+func (o *owner) Halt()                { o.note("halt") }
+
+func (o *owner) NewEpoch(epoch uint64) {
+	if o.anew != nil {
+		o.anew()
+	}
+	o.note("epoch %d", epoch)
+}
+
+// config is that of a client of the members.
+func config(net *memnet.Net, members ...*member) client.Config {
+	c := client.Config{Cell: "test", Network: net.Host("client"), Clock: hook.SystemClock(), Logger: slog.New(slog.DiscardHandler), Calls: new(pace.Calls)}
+	for _, m := range members {
+		c.Addrs = append(c.Addrs, m.name+":1")
+	}
+	return c
+}
+
+// dial gives a client of the members that has a home.
+func dial(t *testing.T, c client.Config) (*client.Cell, *owner) {
+	t.Helper()
+	r, err := client.New(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := r.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	if _, err := r.Meet(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	o := new(owner)
+	r.Serve(o, "client")
+	synctest.Wait()
+	return r, o
+}
+
+// home has a client live at the first of its members, whatever is nearer, and then connects the others.
+func home(t *testing.T, net *memnet.Net, members ...*member) (*client.Cell, *owner) {
+	t.Helper()
+	for _, m := range members[1:] {
+		m.on(wire.KindContact, answer(wire.AppendContact(nil, new(wire.Contact)), nil))
+	}
+	r, o := dial(t, config(net, members...))
+	time.Sleep(5 * time.Second)
+	synctest.Wait()
+	for _, m := range members[1:] {
+		m.on(wire.KindContact, nil)
+	}
+	return r, o
+}
+
+func within(t *testing.T, d time.Duration) context.Context {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), d)
+	t.Cleanup(cancel)
+	return ctx
+}

@@ -1,0 +1,143 @@
+package client_test
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/client"
+	"github.com/chubbygo/chubby/internal/fault"
+	"github.com/chubbygo/chubby/internal/memnet"
+	"github.com/chubbygo/chubby/internal/wire"
+)
+
+var keepAlive = &wire.KeepAlive{Sessions: []uint64{7}}
+
+func silent(ctx context.Context, _ []byte) ([]byte, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+// renewed makes the attempts of a keeper whose lease is 12 s, and tells how long it took until one was answered.
+func renewed(t *testing.T, r *client.Cell) time.Duration {
+	t.Helper()
+	began := time.Now()
+	for patience := 1200 * time.Millisecond; time.Since(began) < time.Minute; patience = 4 * time.Second {
+		if _, err := r.Renew(within(t, patience), keepAlive); err == nil {
+			return time.Since(began)
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+	t.Fatal("never renewed")
+	return 0
+}
+
+// A member that is silent costs a session one KeepAlive, and one that refuses costs it none: the next member is asked.
+func TestKeepAliveGoesToTheNextMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := memnet.New()
+		a, b := newMember(t, net, "a", 1, 1), newMember(t, net, "b", 1, 1)
+		r, _ := home(t, net, a, b)
+		a.on(wire.KindRenew, func(context.Context, []byte) ([]byte, error) {
+			time.Sleep(50 * time.Millisecond) // as it does that gathers those of its clients
+			return nil, nil
+		})
+		if _, err := r.Renew(within(t, 20*time.Millisecond), keepAlive); err == nil {
+			t.Error("answered too soon")
+		}
+		if _, err := r.Renew(within(t, 200*time.Millisecond), keepAlive); err != nil || b.times(wire.KindRenew) > 0 {
+			t.Errorf("after a KeepAlive that had no time: %v; the home was left", err)
+		}
+		a.on(wire.KindRenew, answer(nil, fault.ErrNoLeader))
+		if _, err := r.Renew(within(t, 200*time.Millisecond), keepAlive); err != nil {
+			t.Errorf("the home refuses: %v", err)
+		}
+		time.Sleep(time.Second) // the home is well, as far as it says
+		a.on(wire.KindRenew, silent)
+		a.on(wire.KindContact, silent)
+		if _, err := r.Renew(within(t, 200*time.Millisecond), keepAlive); err == nil {
+			t.Error("the home is silent, and was not asked")
+		}
+		if _, err := r.Renew(within(t, 200*time.Millisecond), keepAlive); err != nil {
+			t.Errorf("after a KeepAlive to a silent home: %v", err)
+		}
+	})
+}
+
+// Something between the client and all members forgets their connections, and says nothing. New ones pass. They are made, to all
+// members at once, before a lease can end.
+func TestForgottenConnectionsAreReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := memnet.New()
+		a, b := newMember(t, net, "a", 1, 1), newMember(t, net, "b", 1, 1)
+		r, _ := home(t, net, a, b)
+		net.Forget("a", "client")
+		net.Forget("b", "client")
+		if took := renewed(t, r); took > 6*time.Second {
+			t.Errorf("a KeepAlive got through after %v; with those of 4 s before, a lease of 12 s is nearly over", took)
+		}
+	})
+}
+
+// balancer leads whoever dials it to one of several members.
+type balancer struct {
+	*memnet.Host
+	to atomic.Pointer[member]
+}
+
+func (b *balancer) Dial(ctx context.Context, _ string) (net.Conn, error) {
+	return b.Host.Dial(ctx, b.to.Load().name+":1")
+}
+
+// A client has one address, a load balancer's. Its member loses the cell, and the next connection leads to one that has not.
+func TestBalancerIsDialledAnew(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := memnet.New()
+		a, b := newMember(t, net, "a", 1, 1), newMember(t, net, "b", 1, 1)
+		lb := &balancer{Host: net.Host("client")}
+		lb.to.Store(a)
+		c := config(net, a)
+		c.Network = lb
+		r, _ := dial(t, c)
+		a.on(wire.KindContact, answer(wire.AppendContact(nil, new(wire.Contact)), nil))
+		a.on(wire.KindRenew, silent)
+		time.Sleep(time.Second)
+		lb.to.Store(b)
+		if took := renewed(t, r); took > 7*time.Second {
+			t.Errorf("a KeepAlive reached the cell after %v", took)
+		}
+		if _, err := r.Query(within(t, time.Second), wire.Query{Kind: wire.QueryEntry, Path: "/"}); err != nil || b.times(wire.KindQuery) != 1 {
+			t.Errorf("a read: %v; the member that is in touch had %d", err, b.times(wire.KindQuery))
+		}
+	})
+}
+
+// In a cell of one a KeepAlive does not wait behind what is long either: it has a connection of its own, for as long as it needs it.
+func TestKeepAliveHasItsOwnConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := memnet.New()
+		a := newMember(t, net, "a", 1, 1)
+		r, _ := dial(t, config(net, a))
+		net.Drip(1<<10, 20*time.Millisecond) // 50 KiB/s
+		done := make(chan error, 1)
+		go func() {
+			_, err := r.Propose(t.Context(), make([]byte, 400<<10), false, nil)
+			done <- err
+		}()
+		time.Sleep(time.Second)
+		for range 2 {
+			if took := renewed(t, r); took > time.Second {
+				t.Errorf("a KeepAlive took %v", took)
+			}
+		}
+		if n := a.times(wire.KindAttach); n != 2 {
+			t.Errorf("%d connections, want 2", n)
+		}
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -1,0 +1,129 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/command"
+	"github.com/chubbygo/chubby/internal/fault"
+	"github.com/chubbygo/chubby/internal/memnet"
+	"github.com/chubbygo/chubby/internal/watch"
+	"github.com/chubbygo/chubby/internal/wire"
+)
+
+// story has a member tell of one event for each revision up to last, and wait for more then.
+func (m *member) story(last uint64) {
+	next := uint64(0) // of the only watch
+	m.on(wire.KindWatch, func(_ context.Context, b []byte) ([]byte, error) {
+		call, err := wire.ParseWatchCall(b)
+		if next = call.From; next == 0 {
+			next = 1
+		}
+		return wire.AppendWatched(nil, &wire.Watched{Contact: wire.Contact{InContact: true, Leader: "l"}, Now: last, Done: next - 1}), err
+	})
+	m.on(wire.KindNext, func(ctx context.Context, _ []byte) ([]byte, error) {
+		if next > last {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+		told := wire.Watched{Contact: wire.Contact{InContact: true, Leader: "l"}, Done: next, Events: []wire.Event{{Kind: 1, Path: "/w", Revision: next, Entry: command.Entry{Path: "/w"}}}}
+		next++
+		return wire.AppendWatched(nil, &told), nil
+	})
+}
+
+// A watch whose home is lost goes on at the next one, however busy that is at first: each revision is told once.
+func TestWatchGoesOn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := memnet.New()
+		a, b := newMember(t, net, "a", 1, 1), newMember(t, net, "b", 1, 1)
+		a.story(3)
+		b.story(5)
+		r, _ := home(t, net, a, b)
+		w, _, err := r.Register(t.Context(), watch.Key{Path: "/w"}, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer w.Close()
+		next := func(want uint64) {
+			t.Helper()
+			seen, err := w.Next(within(t, time.Minute))
+			if err != nil || seen.Done != want || len(seen.Events) != 1 || seen.Events[0].Revision != want {
+				t.Fatalf("got %+v, %v, want revision %d", seen, err, want)
+			}
+		}
+		for revision := range uint64(3) {
+			next(revision + 1)
+		}
+		b.on(wire.KindWatch, answer(nil, fault.ErrOverloaded))
+		_ = a.Close()
+		go func() {
+			time.Sleep(20 * time.Second)
+			b.story(5)
+		}()
+		next(4)
+		next(5)
+		if _, err := w.Next(within(t, time.Minute)); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("when there is nothing more: %v", err)
+		}
+	})
+}
+
+// Who begins to watch at a busy member is told so, and who has missed something.
+func TestWatchRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := memnet.New()
+		a := newMember(t, net, "a", 1, 1)
+		r, _ := dial(t, config(net, a))
+		for _, want := range []error{fault.ErrOverloaded, fault.ErrLagged, fault.ErrPermission} {
+			a.on(wire.KindWatch, answer(nil, want))
+			if _, _, err := r.Register(within(t, time.Minute), watch.Key{Path: "/w"}, 7); !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
+			}
+		}
+		a.story(1)
+		w, _, err := r.Register(within(t, time.Minute), watch.Key{Path: "/w"}, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		a.on(wire.KindNext, answer(nil, fault.ErrLagged))
+		if _, err := w.Next(within(t, time.Minute)); !errors.Is(err, fault.ErrLagged) {
+			t.Errorf("when events were forgotten: %v", err)
+		}
+		// The next epoch counts its revisions anew.
+		_ = a.Close()
+		newMember(t, net, "a", 1, 2).story(100)
+		if _, err := w.Next(within(t, time.Minute)); !errors.Is(err, fault.ErrLagged) {
+			t.Errorf("in the next epoch: %v", err)
+		}
+		if err := w.Rejoin(within(t, time.Minute)); err != nil {
+			t.Errorf("from the present on: %v", err)
+		}
+	})
+}
+
+// A client that caches asks the member that leads the cell, whichever its home is.
+func TestLine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := memnet.New()
+		a, b, c := newMember(t, net, "a", 1, 1), newMember(t, net, "b", 1, 1), newMember(t, net, "c", 2, 1)
+		r, _ := home(t, net, a, b, c)
+		for _, m := range []*member{a, b, c} {
+			contact := wire.Contact{InContact: true, Leader: "s-b"}
+			if m == c { // which leads another cell
+				contact.Leader = "s-c"
+			}
+			m.on(wire.KindContact, answer(wire.AppendContact(nil, &contact), nil))
+		}
+		line, err := r.Line(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := line.Call(t.Context(), wire.KindCacheRenew, nil); err != nil || b.times(wire.KindCacheRenew) != 1 {
+			t.Errorf("%v; the leader was asked %d times", err, b.times(wire.KindCacheRenew))
+		}
+	})
+}

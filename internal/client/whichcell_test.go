@@ -1,0 +1,186 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/client"
+	"github.com/chubbygo/chubby/internal/fault"
+	"github.com/chubbygo/chubby/internal/memnet"
+	"github.com/chubbygo/chubby/internal/transport"
+	"github.com/chubbygo/chubby/internal/wire"
+)
+
+// where gives the members that answered a question now.
+func where(t *testing.T, r *client.Cell, members ...*member) string {
+	t.Helper()
+	before := make([]int, len(members))
+	for i, m := range members {
+		before[i] = m.times(wire.KindQuery)
+	}
+	if _, err := r.Query(within(t, 10*time.Second), wire.Query{Kind: wire.QueryEntry, Path: "/"}); err != nil {
+		return err.Error()
+	}
+	at := ""
+	for i, m := range members {
+		if m.times(wire.KindQuery) > before[i] {
+			at += m.name
+		}
+	}
+	return at
+}
+
+// Addresses change hands one after the other. The client stays in its cell until most of them lead to a newer epoch, and
+// never goes back. By then all its sessions have ended.
+func TestAddressesChangeHands(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := memnet.New()
+		a, b, c := newMember(t, net, "a", 1, 10), newMember(t, net, "b", 1, 10), newMember(t, net, "c", 1, 10)
+		r, o := home(t, net, a, b, c)
+		// turn has another process answer at a member's address.
+		turn := func(m **member, cell byte, epoch uint64) {
+			t.Helper()
+			_ = (*m).Close()
+			*m = newMember(t, net, (*m).name, cell, epoch)
+			time.Sleep(10 * time.Second)
+			synctest.Wait()
+		}
+		turn(&b, 2, 11)
+		if at := where(t, r, a, b, c); at != "a" || o.heard("epoch 11") {
+			t.Errorf("with one stray address: asked %q; the owner heard %q", at, o.news)
+		}
+		turn(&b, 3, 9)
+		turn(&c, 3, 9)
+		if at := where(t, r, a, b, c); at != "a" || o.heard("epoch 9") {
+			t.Errorf("with two of an older epoch: asked %q; the owner heard %q", at, o.news)
+		}
+		turn(&b, 4, 12)
+		turn(&c, 5, 12)
+		if at := where(t, r, a, b, c); at != "a" || o.heard("epoch 12") {
+			t.Errorf("with two of two newer cells: asked %q; the owner heard %q", at, o.news)
+		}
+		_ = a.Close()
+		if at := where(t, r, a, b, c); !strings.Contains(at, "no member can be reached") || !strings.Contains(at, "b:1 leads to cell 04") {
+			t.Errorf("with two strangers alone: asked %q", at)
+		}
+		turn(&c, 4, 12)
+		if at := where(t, r, a, b, c); at != "b" && at != "c" || !o.heard("epoch 12") {
+			t.Errorf("with two of the next epoch: asked %q; the owner heard %q", at, o.news)
+		}
+		turn(&a, 1, 10)
+		turn(&b, 1, 10)
+		if at := where(t, r, a, b, c); at != "c" || o.heard("epoch 10") {
+			t.Errorf("with two of the old cell again: asked %q; the owner heard %q", at, o.news)
+		}
+	})
+}
+
+// Nobody of the next epoch is asked anything, by the cache neither, before the sessions of the last one have ended.
+func TestSessionsEndBeforeNextEpoch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := memnet.New()
+		a := newMember(t, net, "a", 1, 1)
+		r, o := dial(t, config(net, a))
+		o.anew = func() {
+			if _, err := r.Line(within(t, time.Second)); err == nil {
+				t.Error("the cache asks the next epoch about sessions of the last one")
+			}
+		}
+		_ = a.Close()
+		next := newMember(t, net, "a", 1, 2)
+		next.on(wire.KindTrack, func(context.Context, []byte) ([]byte, error) {
+			if !o.heard("epoch 2") {
+				t.Error("the next epoch hears of sessions of the last one")
+			}
+			return nil, nil
+		})
+		time.Sleep(time.Minute)
+		if next.times(wire.KindTrack) == 0 {
+			t.Error("the client did not come")
+		}
+	})
+}
+
+func TestMeet(t *testing.T) {
+	for name, x := range map[string]struct {
+		cells  string // of the members: a letter is a cell, a space nobody
+		epochs []uint64
+		old    bool // members of the first release, which do not tell the id of their cell
+		want   error
+		text   string
+	}{
+		"one":                           {cells: "A"},
+		"all":                           {cells: "AAA"},
+		"most":                          {cells: "AA "},
+		"most, and a stranger":          {cells: "AAB"},
+		"few":                           {cells: "A  ", want: fault.ErrNoQuorum},
+		"one of two":                    {cells: "A ", want: fault.ErrNoQuorum},
+		"one and a stranger":            {cells: "AB", want: fault.ErrWrongCell, text: "a:1 to cell 41"},
+		"three cells":                   {cells: "ABC", want: fault.ErrWrongCell, text: "c:1 to cell 43"},
+		"one, a stranger, and nobody":   {cells: "AB ", want: fault.ErrNoQuorum},
+		"the first release":             {cells: "AAA", old: true},
+		"the first release, two epochs": {cells: "AB", epochs: []uint64{1, 2}, old: true, want: fault.ErrWrongCell, text: "b:1 to a cell of epoch 2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				net := memnet.New()
+				var members []*member
+				for i, cell := range x.cells {
+					epoch := uint64(1)
+					if x.epochs != nil {
+						epoch = x.epochs[i]
+					}
+					m := newMember(t, net, string(rune('a'+i)), byte(cell), epoch)
+					if x.old {
+						m.on(wire.KindCell, answer(nil, transport.ErrNoHandler))
+					}
+					if cell == ' ' {
+						_ = m.Close()
+					}
+					members = append(members, m)
+				}
+				r, err := client.New(config(net, members...))
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer r.Close()
+				if _, err := r.Meet(within(t, time.Minute)); !errors.Is(err, x.want) || err != nil && !strings.Contains(err.Error(), x.text) {
+					t.Errorf("got %v, want %v with %q", err, x.want, x.text)
+				}
+			})
+		})
+	}
+}
+
+// While its members get a release that tells the id of their cell, a client stays where it is, and knows the id from then on.
+func TestCellIsNamedLater(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := memnet.New()
+		a, b, c := newMember(t, net, "a", 1, 1), newMember(t, net, "b", 1, 1), newMember(t, net, "c", 1, 1)
+		for _, m := range []*member{a, b, c} {
+			m.on(wire.KindCell, answer(nil, transport.ErrNoHandler))
+		}
+		r, o := dial(t, config(net, a, b, c))
+		for _, m := range []**member{&a, &b, &c} {
+			_ = (*m).Close()
+			*m = newMember(t, net, (*m).name, 1, 1)
+			time.Sleep(10 * time.Second)
+			if at := where(t, r, a, b, c); len(at) != 1 {
+				t.Errorf("asked %q", at)
+			}
+		}
+		if o.heard("epoch 1") {
+			t.Errorf("the owner heard %q", o.news)
+		}
+		_, _ = a.Close(), b.Close()
+		_ = c.Close()
+		c = newMember(t, net, "c", 2, 1)
+		if at := where(t, r, c); !strings.Contains(at, "c:1 leads to cell 02") {
+			t.Errorf("asked %q", at)
+		}
+	})
+}

@@ -1,0 +1,45 @@
+package leadership
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// When a fresh disk gets the place of the member with its ID, and what it waits for otherwise.
+func TestClaim(t *testing.T) {
+	const after = 5 * time.Minute
+	well, dead, away := Pulse{true, time.Hour}, Pulse{false, after}, Pulse{false, after - time.Minute}
+	for _, c := range []struct {
+		name         string
+		a, b, c      Pulse // c's disk is the old one
+		nonvoter     bool  // c
+		after        time.Duration
+		wanted, back bool
+		in           time.Duration
+		text         string // "" = now
+	}{
+		{"silent for long enough", well, well, dead, false, after, false, false, 0, ""},
+		{"a nonvoter too", well, well, dead, true, after, false, false, 0, ""},
+		{"not yet", well, well, away, false, after, false, false, time.Minute, "silent for 4m0s of 5m0s"},
+		{"a person wants it", well, well, away, false, after, true, false, 0, ""},
+		{"a person wants it, and nothing else does", well, well, away, false, 0, true, false, 0, ""},
+		{"only a person can", well, well, dead, false, 0, false, false, 0, "AutoReplace is not set"},
+		{"the old disk answers", well, well, well, false, after, true, false, 0, "still answers"},
+		{"the old disk answers elsewhere", well, well, dead, false, after, true, true, 0, "still answers"},
+		{"without it there is no majority", well, away, dead, false, after, true, false, 0, "of the 2 voters left without c only 1 answer (silent: b)"},
+		{"nor is there without a nonvoter", well, away, dead, true, after, true, false, 0, "only 1 answer"},
+	} {
+		servers := []raft.Server{{ID: "a.x"}, {ID: "b.x"}, {ID: "c.x"}}
+		if c.nonvoter {
+			servers[2].Suffrage = raft.Nonvoter
+		}
+		seen := map[raft.ServerID]Pulse{"a.x": c.a, "b.x": c.b, "c.x": c.c}
+		in, why := Claim{Old: "c.x", Wanted: c.wanted, Back: c.back}.Judge(servers, seen, c.after)
+		if in != c.in || (why == nil) != (c.text == "") || why != nil && !strings.Contains(why.Error(), c.text) {
+			t.Errorf("%s: in %v, %v, want %v, %q", c.name, in, why, c.in, c.text)
+		}
+	}
+}

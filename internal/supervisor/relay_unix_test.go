@@ -1,0 +1,53 @@
+//go:build unix
+
+package supervisor
+
+import (
+	"syscall"
+	"testing"
+	"time"
+)
+
+// Whoever sends a signal to some or all of the processes, and in which order, the program gets it once.
+func TestRelay(t *testing.T) {
+	const ms = time.Millisecond
+	type event struct {
+		at  time.Duration
+		own bool // it comes to the guard, and so to the program; otherwise to the holder
+	}
+	for name, test := range map[string]struct {
+		events []event
+		want   int // how many the program gets, its own included
+	}{
+		"kill HOLDER":                      {[]event{{0, false}}, 1},
+		"timeout":                          {[]event{{0, false}, {1 * ms, false}}, 1},
+		"timeout on a busy machine":        {[]event{{0, false}, {300 * ms, false}}, 1},
+		"systemd":                          {[]event{{0, false}, {1 * ms, true}}, 1},
+		"systemd, the holder last":         {[]event{{0, true}, {900 * ms, false}}, 1},
+		"systemd, twice":                   {[]event{{0, true}, {1 * ms, false}, {5000 * ms, false}, {5001 * ms, true}}, 2},
+		"kill HOLDER, and again":           {[]event{{0, false}, {1000 * ms, false}}, 2},
+		"kill GUARD":                       {[]event{{0, true}}, 1},
+		"systemd, and then kill HOLDER":    {[]event{{0, true}, {1 * ms, false}, {1000 * ms, false}}, 2},
+		"systemd without the holder, kill": {[]event{{0, true}, {5000 * ms, false}}, 2},
+	} {
+		r, got := newRelay(), 0
+		for now := time.Duration(0); now < 10*time.Second; now += ms {
+			for _, e := range test.events {
+				switch {
+				case e.at != now:
+				case e.own:
+					got++
+					r.own(syscall.SIGTERM, now)
+				default:
+					r.order(syscall.SIGTERM, now, relayWait)
+				}
+			}
+			for s, _ := r.next(now); s != 0; s, _ = r.next(now) {
+				got++
+			}
+		}
+		if got != test.want {
+			t.Errorf("%s: the program gets %d, want %d", name, got, test.want)
+		}
+	}
+}

@@ -1,0 +1,275 @@
+//go:build unix
+
+package supervisor
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"os/signal"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// This program is also the holder and the guard of the tests.
+func TestMain(m *testing.M) {
+	switch {
+	case len(os.Args) > 1 && os.Args[1] == "guard":
+		os.Exit(Guard(os.Args[2:]))
+	case len(os.Args) > 1 && os.Args[1] == "hold":
+		os.Exit(hold(os.Args[2:]))
+	case len(os.Args) > 1 && os.Args[1] == "su":
+		os.Exit(likeSu(os.Args[2:]))
+	case len(os.Args) > 1 && os.Args[1] == "leave":
+		os.Exit(leave(os.Args[2:]))
+	}
+	os.Exit(m.Run())
+}
+
+// hold is a holder that lets its program run for as long as it runs itself. It does not keep the pipe that is file 3.
+func hold(args []string) int {
+	lease, _ := time.ParseDuration(args[0])
+	killAfter, _ := time.ParseDuration(args[1])
+	l, err := Start(Options{Guard: []string{os.Args[0], "guard"}, Program: args[2:], Env: os.Environ(), Stdout: os.Stdout, Stderr: os.Stderr, KillAfter: killAfter}, lease)
+	if err != nil {
+		return 99
+	}
+	syscall.Close(3)
+	told := make(chan os.Signal, 1)
+	signal.Notify(told, syscall.SIGTERM)
+	for {
+		select {
+		case <-told:
+			l.Signal(syscall.SIGTERM)
+		case <-l.Done():
+			code, err := l.Wait()
+			if err != nil {
+				return 98
+			}
+			return code
+		case <-time.After(lease / 10):
+			l.Allow(lease)
+		}
+	}
+}
+
+// likeSu runs a command as su -c does: in a session of its own, with SIGTERM for the command alone, and ending as that does.
+func likeSu(args []string) int {
+	told := make(chan os.Signal, 1)
+	signal.Notify(told, syscall.SIGTERM)
+	cmd, err := inSession(args)
+	if err != nil {
+		return 99
+	}
+	go func() {
+		<-told
+		cmd.Process.Signal(syscall.SIGTERM)
+	}()
+	cmd.Wait()
+	return exitCode(cmd.ProcessState.Sys().(syscall.WaitStatus))
+}
+
+// leave starts a command as daemons begin, and does not wait for it.
+func leave(args []string) int {
+	if _, err := inSession(args); err != nil {
+		return 99
+	}
+	return 0
+}
+
+// inSession starts a command in a session of its own. It has file 3.
+func inSession(args []string) (*exec.Cmd, error) {
+	cmd := exec.Command(args[0], args[1:]...)
+	cmd.ExtraFiles = []*os.File{os.NewFile(3, "lines")}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	return cmd, cmd.Start()
+}
+
+// begin starts a holder of a shell script. What the script writes to file 3 comes out of lines, which ends when nobody is left of
+// all that it started.
+func begin(t *testing.T, lease, killAfter time.Duration, script string) (holder *exec.Cmd, lines *bufio.Reader) {
+	t.Helper()
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	holder = exec.Command(os.Args[0], "hold", lease.String(), killAfter.String(), "/bin/sh", "-c", script)
+	holder.ExtraFiles = []*os.File{w}
+	holder.Stderr = os.Stderr
+	if err := holder.Start(); err != nil {
+		t.Fatal(err)
+	}
+	w.Close()
+	t.Cleanup(func() {
+		r.Close()
+		holder.Process.Kill()
+		holder.Wait()
+	})
+	if err := r.SetReadDeadline(time.Now().Add(30 * time.Second)); err != nil {
+		t.Fatal(err)
+	}
+	return holder, bufio.NewReader(r)
+}
+
+func want(t *testing.T, lines *bufio.Reader, line string) {
+	t.Helper()
+	if got, err := lines.ReadString('\n'); got != line+"\n" {
+		t.Fatalf("%q, %v, want %q", got, err, line)
+	}
+}
+
+func wantEnd(t *testing.T, lines *bufio.Reader) {
+	t.Helper()
+	if rest, err := io.ReadAll(lines); err != nil || len(rest) > 0 {
+		t.Fatalf("%q, %v, want nothing more and nobody left", rest, err)
+	}
+}
+
+const second = time.Second
+
+// short is a lease that runs out while a test waits for that. A holder that gets no processor for as long loses its program too,
+// and on a busy machine that can happen before the test has begun.
+const short = 3 * second
+
+// child is in a script what it starts, and says that it runs: a signal that comes between fork and exec can be lost.
+const child = `sh -c 'echo begun >&3; exec sleep 1000' &`
+
+// A guard that stands still does not hold its holder up, and of the orders that have room none is lost or torn.
+func TestOrdersDoNotWait(t *testing.T) {
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	l := &Program{orders: w}
+	for range 100_000 { // more than the kernel keeps for one pipe
+		l.Signal(syscall.SIGUSR1)
+	}
+	w.Close()
+	l.Stop() // it does no harm
+	lines := 0
+	for s := bufio.NewScanner(r); s.Scan(); lines++ {
+		if want := fmt.Sprintf("signal %d", int(syscall.SIGUSR1)); s.Text() != want {
+			t.Fatalf("%q, want %q", s.Text(), want)
+		}
+	}
+	if lines < 100 {
+		t.Errorf("%d orders arrive", lines)
+	}
+}
+
+// Whatever happens to its holder, a program is told to end, and nobody is left of what it has started.
+func TestHolderGone(t *testing.T) {
+	// Who is killed leaves a pipe that ends. Who is stopped does not, but its time runs out.
+	for s, lease := range map[syscall.Signal]time.Duration{syscall.SIGKILL: time.Hour, syscall.SIGSTOP: short} {
+		t.Run(s.String(), func(t *testing.T) {
+			t.Parallel()
+			holder, lines := begin(t, lease, 20*second, `trap 'echo asked >&3; exit' TERM; `+child+` wait`)
+			want(t, lines, "begun")
+			holder.Process.Signal(s)
+			want(t, lines, "asked")
+			wantEnd(t, lines)
+		})
+	}
+}
+
+// Who does not end when told is killed, with all that it has started.
+func TestStubborn(t *testing.T) {
+	t.Parallel()
+	holder, lines := begin(t, time.Hour, second/10, `trap '' TERM; `+child+` wait; sleep 1000`)
+	want(t, lines, "begun")
+	holder.Process.Kill()
+	wantEnd(t, lines)
+}
+
+// A program that is stopped itself ends as well.
+func TestStopped(t *testing.T) {
+	t.Parallel()
+	holder, lines := begin(t, short, second/10, `echo $$ >&3; sleep 1000`)
+	line, err := lines.ReadString('\n')
+	pid, parseErr := strconv.Atoi(strings.TrimSpace(line))
+	if err != nil || parseErr != nil {
+		t.Fatalf("%q, %v", line, err)
+	}
+	if err := syscall.Kill(-pid, syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	holder.Process.Signal(syscall.SIGSTOP)
+	wantEnd(t, lines)
+}
+
+// If the guard is killed, the holder and the kernel end the program.
+func TestGuardGone(t *testing.T) {
+	t.Parallel()
+	holder, lines := begin(t, 20*second, 20*second, `GUARD=$PPID sh -c 'echo $GUARD >&3; exec sleep 1000' & wait`)
+	line, err := lines.ReadString('\n')
+	guard, parseErr := strconv.Atoi(strings.TrimSpace(line))
+	if err != nil || parseErr != nil {
+		t.Fatalf("%q, %v", line, err)
+	}
+	if err := syscall.Kill(guard, syscall.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	wantEnd(t, lines)
+	if holder.Wait(); holder.ProcessState.ExitCode() != 98 {
+		t.Errorf("the holder ended with %v, want the error", holder.ProcessState)
+	}
+}
+
+// The holder knows the program's own code, and not before all is over that the program has left running.
+func TestCodes(t *testing.T) {
+	for script, code := range map[string]int{
+		`exit 3`:          3,
+		`kill -9 $$`:      128 + 9,
+		`exec /no/such`:   127,
+		`exec /etc/group`: 126,
+		`(sleep 0.2; kill -0 $PPID && echo late >&3) & echo first >&3; exit 4`: 4,
+	} {
+		t.Run(fmt.Sprint(code), func(t *testing.T) {
+			t.Parallel()
+			holder, lines := begin(t, 20*second, 20*second, script)
+			holder.Wait()
+			if got := holder.ProcessState.ExitCode(); got != code {
+				t.Errorf("code %d, want %d", got, code)
+			}
+			if code == 4 {
+				want(t, lines, "first")
+				want(t, lines, "late")
+			}
+			wantEnd(t, lines)
+		})
+	}
+}
+
+// A program's arguments arrive as they are, however long, and a holder of a release that had them in the guard's own is served, too.
+func TestArguments(t *testing.T) {
+	long := strings.Repeat("x", 100_000)
+	l, err := Start(Options{
+		Guard: []string{os.Args[0], "guard"}, Env: os.Environ(),
+		Program: []string{"sh", "-c", `[ $# = 3 ] && [ "$1" = "" ] && [ "$2" = "a
+b" ] && [ ${#3} = 100000 ] && exit 7`, "sh", "", "a\nb", long},
+	}, time.Hour)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if code, err := l.Wait(); code != 7 || err != nil {
+		t.Errorf("%d, %v", code, err)
+	}
+
+	orders, to, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer to.Close()
+	fmt.Fprintf(to, "until %d\n", bootTime()+time.Hour)
+	old := exec.Command(os.Args[0], "guard", "3", "4", "5s", ownGroup, "sh", "-c", "exit 8")
+	old.ExtraFiles = []*os.File{orders, os.Stderr}
+	if old.Run(); old.ProcessState.ExitCode() != 8 {
+		t.Errorf("in the old way: %v", old.ProcessState)
+	}
+}
