@@ -38,10 +38,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/fence"
 )
 
 // configs are the files as the seed prints them.
@@ -180,5 +182,24 @@ func (s *show) checkPorts() error {
 	if errs != nil {
 		return fmt.Errorf("the nodes cannot have their ports: stop what uses them, or choose others with -ports 9000,9001,9002: %w", errors.Join(errs...))
 	}
+	return nil
+}
+
+// resource is what a lock protects. It could be a server in another data centre: it does not know the cell, and imports
+// fence, which needs nothing but the standard library. It takes writes from the newest holder of the lock that it has seen.
+type resource struct {
+	guard *fence.Guard // made for the lock
+
+	mu       sync.Mutex // around check and write, so that nothing newer comes between
+	contents string
+}
+
+func (r *resource) write(s fence.Sequencer, contents string) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := r.guard.Check(s); err != nil {
+		return err
+	}
+	r.contents = contents
 	return nil
 }

@@ -244,3 +244,12 @@ type Result struct {
 	Entries    []Entry
 	Seal       []byte // Open: of the handle's text; see state.State.Seal
 }
+
+// Max is how many bytes an encoded command may have.
+const Max = 1 << 20
+
+// A TTL is in milliseconds and lies between these. All members must agree on them.
+const (
+	TTLMin = 1000
+	TTLMax = 10 * 365 * 24 * 3600 * 1000
+)

@@ -153,3 +153,24 @@ func (l *Events) LastHour() []Event {
 	}
 	return all
 }
+
+const (
+	cellEvents  = 64
+	namedEvents = 192
+)
+
+// Log is what one node remembers. A node that was started again begins anew.
+type Log struct {
+	Began  time.Time
+	Cell   Events // leaders of the cell, and silent members
+	Named  Events // elections and sessions: apart, so that many of them push out nothing about the cell
+	Writes Writes // while the node led the cell
+}
+
+// New begins a Log.
+func New() *Log {
+	l := &Log{Began: time.Now()}
+	l.Cell.most, l.Named.most = cellEvents, namedEvents
+	l.Writes.began = l.Began.Add(-time.Duration(l.Began.Nanosecond()) - time.Duration(l.Began.Second())*time.Second)
+	return l
+}

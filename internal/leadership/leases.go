@@ -325,3 +325,26 @@ func (s *leases) count(root *state.State, h state.HoldID, received time.Duration
 }
 
 func millis(n uint64) time.Duration { return time.Duration(n) * time.Millisecond }
+
+// clearLeftovers has the state machine remove, step by step, what sessions with very many ephemeral entries left behind;
+// see leftovers.go in internal/state. Each step waits for the one before it, so that what callers write comes between them.
+func (t *Term) clearLeftovers() {
+	pause := time.NewTicker(pace.Together(leaseTick))
+	defer pause.Stop()
+	for {
+		paths := t.node.Root().Leftovers()
+		if len(paths) > 0 && t.node.Log.Decide(t.ctx, &command.Command{Kind: command.KindClearLeftovers, Paths: paths}) {
+			continue
+		}
+		select {
+		case <-pause.C:
+			pause.Reset(pace.Together(leaseTick))
+		case <-t.ctx.Done():
+			return
+		}
+	}
+}
+
+// Silence is for how long the cell has heard nothing of a session when it ends it, at least. lease is the session's, in
+// milliseconds.
+func Silence(lease uint64) time.Duration { return cellLease(millis(lease)) }

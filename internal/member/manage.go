@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/chubbygo/chubby/internal/fault"
+	"github.com/chubbygo/chubby/internal/leadership"
 	"github.com/chubbygo/chubby/internal/rule"
 	"github.com/chubbygo/chubby/internal/transport"
 	"github.com/chubbygo/chubby/internal/wire"
@@ -110,4 +111,35 @@ func (n *Node) answerManaged(ctx context.Context, from transport.PeerInfo, b []b
 		return nil, err
 	}
 	return wire.AppendManageAnswer(nil, a), nil
+}
+
+// Fresh gives the nodes that want the place of a member with their ID, if this node leads the cell.
+func (n *Node) Fresh() []leadership.Fresh {
+	if term := n.proposer.route().term; term != nil {
+		return term.Fresh()
+	}
+	return nil
+}
+
+// Begging gives the members that wait for their vote, if this node leads.
+func (n *Node) Begging() []raft.ServerID {
+	if term := n.proposer.route().term; term != nil {
+		return term.Begging()
+	}
+	return nil
+}
+
+// HandOver gives leadership of the cell to the voter that could lead best, if this node has it. It takes no commands any more.
+func (n *Node) HandOver() {
+	term := n.proposer.route().term
+	if term == nil {
+		return
+	}
+	n.Quiet()
+	if !n.AwaitOffers(2 * n.opts.ElectionTimeout) {
+		return
+	}
+	if err := term.HandOver(n.Life(), "", wire.RoomNone); err != nil {
+		n.log.Debug("leadership of the cell was not handed over", "err", err)
+	}
 }

@@ -136,3 +136,14 @@ func Everywhere(addr string) bool {
 func printable(s string) bool {
 	return utf8.ValidString(s) && !strings.ContainsFunc(s, unicode.IsControl)
 }
+
+// VotersMax is how many members may have a vote. More make each write slower and hardly safer.
+const VotersMax = 7
+
+// CheckMember judges what a node that is to be taken in is called, and where it is said to be.
+func CheckMember(id, addr string) error {
+	if err := errors.Join(CheckName(id), CheckAddr(addr)); err != nil {
+		return fmt.Errorf("%w: %q at %q: %w", fault.ErrBadOptions, id, addr, err)
+	}
+	return nil
+}
