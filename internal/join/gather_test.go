@@ -49,9 +49,9 @@ func TestGather(t *testing.T) {
 		want  Action
 		text  string // of Why, or the founders' IDs
 	}{
-		{"all are there", Seeker{}, []Heard{a, b, c}, Hold, "a b c"},
-		{"more are there than expected", Seeker{}, []Heard{a, b, c, expects("d.x", nil)}, Hold, "a b c d"},
-		{"more than get a vote", Seeker{}, []Heard{expects("h.x", nil), a, b, c, expects("d.x", nil), expects("e.x", nil), expects("f.x", nil), expects("g.x", nil)}, Hold, "a b c d e f g"},
+		{"all are there", Seeker{}, []Heard{a, b, c}, Save, "a b c"},
+		{"more are there than expected", Seeker{}, []Heard{a, b, c, expects("d.x", nil)}, Save, "a b c d"},
+		{"more than get a vote", Seeker{}, []Heard{expects("h.x", nil), a, b, c, expects("d.x", nil), expects("e.x", nil), expects("f.x", nil), expects("g.x", nil)}, Save, "a b c d e f g"},
 		{"and this one gets none", Seeker{ID: "h"}, []Heard{expects("h.x", nil), a, b, c, expects("d.x", nil), expects("e.x", nil), expects("f.x", nil), expects("g.x", nil)}, Wait, "a, b, c, d, e, f, g found the cell, and then take this node in"},
 		{"one is missing", Seeker{}, []Heard{a, b}, Wait, "2 of 3 expected nodes are there: a, b"},
 		{"enough are there, and somebody who is named is silent", Seeker{}, []Heard{a, b, c, silence}, Wait, "4:1: nobody is there"},
@@ -60,10 +60,10 @@ func TestGather(t *testing.T) {
 		{"two have one ID", Seeker{}, []Heard{a, b, c, expects("b.y", nil)}, Wait, "another node calls itself b"},
 		{"one expects more", Seeker{}, []Heard{a, b, expects("c.x", func(a *leadership.FoundAnswer) { a.Expect = 5 })}, Wait, "it expects 5 nodes, not 3"},
 		{"one has Peers", Seeker{}, []Heard{a, b, c, says("d.x", nil)}, Wait, "Peers must be equal"},
-		{"one is of another cell", Seeker{}, []Heard{a, b, c, expects("d.x", func(a *leadership.FoundAnswer) { a.Cell = "other" })}, Hold, "a b c"},
-		{"one only joins", Seeker{}, []Heard{a, b, c, expects("d.x", func(a *leadership.FoundAnswer) { a.JoinOnly = true })}, Hold, "a b c"},
+		{"one is of another cell", Seeker{}, []Heard{a, b, c, expects("d.x", func(a *leadership.FoundAnswer) { a.Cell = "other" })}, Save, "a b c"},
+		{"one only joins", Seeker{}, []Heard{a, b, c, expects("d.x", func(a *leadership.FoundAnswer) { a.JoinOnly = true })}, Save, "a b c"},
 		{"this one only joins", Seeker{JoinOnly: true}, []Heard{a, b, c}, Wait, "opened with JoinOnly"},
-		{"the founder has a list", Seeker{ID: "b"}, []Heard{expects("a.x", holding(abc)), b, c}, Hold, "a b c"},
+		{"the founder has a list", Seeker{ID: "b"}, []Heard{expects("a.x", holding(abc)), b, c}, Save, "a b c"},
 		{"the founder has none yet", Seeker{ID: "b"}, []Heard{a, b, c}, Wait, "waiting for a"},
 		{"all but one hold the list", holds, []Heard{a, expects("b.x", holding(abc)), c}, Wait, "waiting for c to take the founding list"},
 		{"all hold it", holds, []Heard{a, expects("b.x", holding(abc)), expects("c.x", holding(abc))}, Bind, "a b c"},
@@ -128,7 +128,7 @@ func TestEpochOfAllFounders(t *testing.T) {
 				answer = expects
 			}
 			got := me.Judge(map[string]Heard{"a:1": answer("a.x", nil), "b:1": answer("b.x", clock(c.b)), "c:1": answer("c.x", clock(c.c))}, c.a)
-			if got.Do != Hold || got.List.Epoch != c.want {
+			if got.Do != Save || got.List.Epoch != c.want {
 				t.Errorf("clocks %d, %d, %d, Expect %d: %d, epoch %d, want %d", c.a, c.b, c.c, me.Expect, got.Do, got.List.Epoch, c.want)
 			}
 		}

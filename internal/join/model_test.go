@@ -129,7 +129,7 @@ func (w world) next(faults uint8) (all []world) {
 		n.heard[i] = [3]seat{}
 		me := &n.at[i]
 		switch step := w.judge(i); step.Do {
-		case Hold:
+		case Save:
 			me.holds = listOf(step.List)
 		case Bind:
 			me.holds, me.does = listOf(step.List), bound

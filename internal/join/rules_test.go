@@ -61,7 +61,7 @@ func TestJudge(t *testing.T) {
 		{"they lead to two cells", Seeker{ID: "a", Peers: peers}, map[string]Heard{"b:1": says("b.x", inCellOf("01")), "c:1": says("c.x", inCellOf("02"))}, Wait, "b:1 is in cell 01; c:1 is in cell 02"},
 		{"an ID outside Peers, before the cell is founded", Seeker{ID: "d", Peers: peers}, map[string]Heard{"a:1": says("a.x", nil), "b:1": fresh, "c:1": silent}, Wait, "d is not in Peers"},
 		{"an ID outside Peers, when most are in the cell", Seeker{ID: "d", Peers: peers}, map[string]Heard{"a:1": says("a.x", inCellOf("01")), "b:1": says("b.x", inCellOf("01")), "c:1": silent}, Ask, ""},
-		{"an address of Join that is silent does not keep several Peers from founding", Seeker{ID: "a", Peers: peers, Join: []string{"d:1"}}, map[string]Heard{"b:1": fresh, "c:1": says("c.x", nil), "d:1": silent}, Hold, ""},
+		{"an address of Join that is silent does not keep several Peers from founding", Seeker{ID: "a", Peers: peers, Join: []string{"d:1"}}, map[string]Heard{"b:1": fresh, "c:1": says("c.x", nil), "d:1": silent}, Save, ""},
 		{"but it does one alone", Seeker{ID: "a", Peers: map[string]string{"a": "a:1"}, Join: []string{"d:1"}}, map[string]Heard{"d:1": silent}, Wait, "d:1: nobody is there"},
 		{"who may not found says so", Seeker{ID: "a", Peers: peers, JoinOnly: true}, map[string]Heard{"b:1": fresh, "c:1": silent}, Wait, "open it without JoinOnly"},
 		{"who may not found keeps the others from it", Seeker{ID: "a", Peers: peers}, map[string]Heard{"b:1": says("b.x", func(a *leadership.FoundAnswer) { a.JoinOnly = true }), "c:1": says("c.x", nil)}, Wait, "opened with JoinOnly"},

@@ -197,7 +197,7 @@ func (m founding) act(s town, i int, emit emit[town]) {
 		early = early || j != i && s.up[j] && s.heard[i][j] == (disk{})
 	}
 	switch v := m.judge(view{i, d, s.heard[i]}); v.do {
-	case join.Hold:
+	case join.Save:
 		t.disk[i].list = v.list
 		emit(t, early, "$i holds a new list", i, i)
 	case join.Bind:
