@@ -122,26 +122,6 @@ func TestLevelOf(t *testing.T) {
 	}
 }
 
-// Who asks is told by the first fields. The cell's own commands have nobody.
-func TestPrincipalOf(t *testing.T) {
-	for i := range commands {
-		c := commands[i]
-		own := c.Kind == KindBarrier || c.Kind == KindAssignSlot || c.Kind == KindExpireSessions || c.Kind == KindClearDelay || c.Kind == KindCellKey || c.Kind == KindRaiseLevel || c.Kind == KindProbe || c.Kind == KindClearLeftovers || c.Kind == KindPassTime
-		raw := Append(nil, &c)
-		if got, ok := PrincipalOf(raw); got != c.Principal || ok == own {
-			t.Errorf("kind %d of %q: %q, %v", c.Kind, c.Principal, got, ok)
-		}
-		if got, ok := PrincipalOf(raw[:3]); got != "" || ok {
-			t.Errorf("kind %d, cut off: %q, %v", c.Kind, got, ok)
-		}
-	}
-	for _, raw := range [][]byte{nil, {Version}, {Version, 0}, {Version, 200, 1, 1, 1, 1, 'a'}, {99, byte(KindSet), 1, 1, 1, 1, 'a'}} {
-		if got, ok := PrincipalOf(raw); ok {
-			t.Errorf("%x is no command, and of %q", raw, got)
-		}
-	}
-}
-
 var stat = Stat{Instance: 1, Generation: 300, LockGeneration: 3, ACLGeneration: 4, Revision: 70000, Checksum: 0x0102030405060708, Size: 5, Children: 6, Dir: true, Ephemeral: true}
 
 var results = []Result{

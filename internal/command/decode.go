@@ -1,11 +1,11 @@
 package command
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 
 	"github.com/chubbygo/chubby/fence"
+	"github.com/chubbygo/chubby/internal/codec"
 )
 
 // What decoding can find. The text of an error says more.
@@ -30,67 +30,67 @@ func DecodeKnown(b []byte, c *Command, known func(path []byte) string) error {
 	ifs, then, els := c.If[:0], c.Then[:0], c.Else[:0]
 	principal := c.Principal
 	*c = Command{}
-	r := reader{b: b}
-	if err := r.version(); err != nil {
+	var r reader
+	if err := r.begin(b); err != nil {
 		return err
 	}
-	c.Kind = Kind(r.byte())
+	c.Kind = Kind(r.Byte())
 	if !c.Kind.Known() {
 		return fmt.Errorf("%w: command %d", ErrKind, uint8(c.Kind))
 	}
 	switch c.Kind {
 	case KindBarrier, KindProbe:
-		return r.end()
+		return r.End()
 	case KindRaiseLevel:
-		c.Term = r.uvarint()
+		c.Term = r.Uvarint()
 		c.Level = r.uint32()
-		return r.end()
+		return r.End()
 	case KindAssignSlot:
 		c.Node = r.string()
-		return r.end()
+		return r.End()
 	case KindOpenSession:
-		c.Session = r.uvarint()
+		c.Session = r.Uvarint()
 		c.Principal = r.string()
-		copy(c.Nonce[:], r.take(nonceBytes))
+		copy(c.Nonce[:], r.Take(nonceBytes))
 		c.Slot = r.uint32()
 		c.Name = r.string()
 		c.Node = r.string()
-		c.Lease = r.uvarint()
-		c.Grace = r.uvarint()
-		c.Caching = r.flags(flagCaching) != 0
-		return r.end()
+		c.Lease = r.Uvarint()
+		c.Grace = r.Uvarint()
+		c.Caching = r.Flags(flagCaching) != 0
+		return r.End()
 	case KindCloseSession:
-		c.Session = r.uvarint()
+		c.Session = r.Uvarint()
 		c.Principal = r.string()
-		return r.end()
+		return r.End()
 	case KindExpireSessions:
-		c.Term = r.uvarint()
+		c.Term = r.Uvarint()
 		for range r.count(SessionsMax) {
-			sessions = append(sessions, r.uvarint())
+			sessions = append(sessions, r.Uvarint())
 		}
 		c.Sessions = sessions
-		return r.end()
+		return r.End()
 	case KindClearDelay:
-		c.Term = r.uvarint()
+		c.Term = r.Uvarint()
 		c.Path = r.string()
-		c.Generation = r.uvarint()
-		return r.end()
+		c.Generation = r.Uvarint()
+		return r.End()
 	case KindCellKey:
-		copy(c.Key[:], r.take(keyBytes))
-		return r.end()
+		copy(c.Key[:], r.Take(keyBytes))
+		return r.End()
 	case KindClearLeftovers:
 		c.Paths = r.paths()
-		return r.end()
+		return r.End()
 	case KindPassTime:
-		c.Term = r.uvarint()
-		c.Time = r.uvarint()
-		c.Revision = r.uvarint()
+		c.Term = r.Uvarint()
+		c.Time = r.Uvarint()
+		c.Revision = r.Uvarint()
 		c.Paths = r.paths()
-		return r.end()
+		return r.End()
 	}
-	c.Session = r.uvarint()
-	c.Seq = r.uvarint()
-	c.AckedBelow = r.uvarint()
+	c.Session = r.Uvarint()
+	c.Seq = r.Uvarint()
+	c.AckedBelow = r.Uvarint()
 	if b := r.bytes(); string(b) == principal {
 		c.Principal = principal // one process sends many commands in a row
 	} else {
@@ -100,7 +100,7 @@ func DecodeKnown(b []byte, c *Command, known func(path []byte) string) error {
 		c.If = r.conds(ifs)
 		c.Then = r.ops(then)
 		c.Else = r.ops(els)
-		return r.end()
+		return r.End()
 	}
 	if path := r.bytes(); known != nil {
 		c.Path = known(path)
@@ -117,9 +117,9 @@ func DecodeKnown(b []byte, c *Command, known func(path []byte) string) error {
 	case KindCreateFor:
 		c.Data = r.bytes()
 		c.ACL = r.acl()
-		c.TTL = r.uvarint()
+		c.TTL = r.Uvarint()
 	case KindCompareAndSwap:
-		if c.HasOld = r.flags(1) != 0; c.HasOld {
+		if c.HasOld = r.Bool(); c.HasOld {
 			c.Old = r.bytes()
 		}
 		c.Data = r.bytes()
@@ -129,21 +129,21 @@ func DecodeKnown(b []byte, c *Command, known func(path []byte) string) error {
 	case KindDelete:
 		c.Conds = r.conds(conds)
 	case KindLock:
-		c.Mode = fence.Mode(r.byte())
-		f := r.flags(flagTry | flagHasData)
+		c.Mode = fence.Mode(r.Byte())
+		f := r.Flags(flagTry | flagHasData)
 		c.Try, c.HasData = f&flagTry != 0, f&flagHasData != 0
-		c.Delay = r.uvarint()
-		c.Hold = r.uvarint()
+		c.Delay = r.Uvarint()
+		c.Hold = r.Uvarint()
 		if c.HasData {
 			c.Data = r.bytes()
 		}
 		c.Conds = r.conds(conds)
 	case KindUnlock:
-		c.Generation = r.uvarint()
-		c.LockSeq = r.uvarint()
-		c.Term = r.uvarint()
+		c.Generation = r.Uvarint()
+		c.LockSeq = r.Uvarint()
+		c.Term = r.Uvarint()
 	case KindCancelLock:
-		c.LockSeq = r.uvarint()
+		c.LockSeq = r.Uvarint()
 	case KindOpen:
 		c.Data = r.bytes()
 		var f byte
@@ -151,82 +151,32 @@ func DecodeKnown(b []byte, c *Command, known func(path []byte) string) error {
 		c.Create, c.New, c.Write, c.ChangeACL = f&flagCreate != 0, f&flagNew != 0, f&flagWrite != 0, f&flagChange != 0
 		c.Conds = r.conds(conds)
 	case KindCloseHandle:
-		c.OpenSeq = r.uvarint()
+		c.OpenSeq = r.Uvarint()
 	case KindSetACL:
 		c.ACL = r.acl()
 		c.Conds = r.conds(conds)
 	}
-	return r.end()
+	return r.End()
 }
 
-// reader takes an encoding apart. The first fault stays in err, and everything read after it is zero.
-type reader struct {
-	b   []byte
-	err error
-}
+// reader decodes the parts of commands, results and log entries. Integers are uvarints, and so is the length of a byte string.
+type reader struct{ codec.Reader }
 
-func (r *reader) fail(format string, args ...any) {
-	if r.err == nil {
-		r.err = fmt.Errorf("%w: "+format, append([]any{ErrEncoding}, args...)...)
-	}
-	r.b = nil
-}
-
-func (r *reader) version() error {
+// begin makes r read b, and checks the version byte.
+func (r *reader) begin(b []byte) error {
+	r.Reset(b, ErrEncoding)
+	v := r.Byte()
 	switch {
-	case len(r.b) == 0:
-		return fmt.Errorf("%w: no bytes", ErrEncoding)
-	case r.b[0] != Version:
-		return fmt.Errorf("%w: %d; this release reads %d", ErrVersion, r.b[0], Version)
+	case v == Version:
+		return nil
+	case r.Err() != nil:
+		return r.Err()
 	}
-	r.b = r.b[1:]
-	return nil
-}
-
-func (r *reader) end() error {
-	if r.err == nil && len(r.b) > 0 {
-		r.fail("%d bytes too many", len(r.b))
-	}
-	return r.err
-}
-
-func (r *reader) byte() byte {
-	if len(r.b) == 0 {
-		r.fail("cut off")
-		return 0
-	}
-	v := r.b[0]
-	r.b = r.b[1:]
-	return v
-}
-
-// flags reads a byte of which only the bits in known may be set.
-func (r *reader) flags(known byte) byte {
-	v := r.byte()
-	if v&^known != 0 {
-		r.fail("flags %#x", v)
-		return 0
-	}
-	return v
-}
-
-func (r *reader) uvarint() uint64 {
-	if len(r.b) > 0 && r.b[0] < 0x80 { // most are small
-		v := r.b[0]
-		r.b = r.b[1:]
-		return uint64(v)
-	}
-	v, n := binary.Uvarint(r.b)
-	if n <= 0 || n > 1 && r.b[n-1] == 0 { // cut off or above 64 bits; a longer form than needed
-		r.fail("number")
-		return 0
-	}
-	r.b = r.b[n:]
-	return v
+	return fmt.Errorf("%w: %d; this release reads %d", ErrVersion, v, Version)
 }
 
 func (r *reader) varint() int64 {
-	u := r.uvarint()
+	u := r.Uvarint()
 	v := int64(u >> 1)
 	if u&1 != 0 {
 		v = ^v
@@ -234,49 +184,26 @@ func (r *reader) varint() int64 {
 	return v
 }
 
-func (r *reader) uint32() uint32 {
-	v := r.uvarint()
-	if v > 1<<32-1 {
-		r.fail("%d does not fit 32 bits", v)
-		return 0
-	}
-	return uint32(v)
-}
-
-// count reads the length of a list. Each of its elements takes at least a byte, so a length beyond the input is refused
-// before anything is allocated for it.
-func (r *reader) count(limit int) int {
-	n := r.uvarint()
-	if n > uint64(limit) || n > uint64(len(r.b)) {
-		r.fail("a list of %d", n)
-		return 0
-	}
-	return int(n)
-}
-
-// take gives n bytes, which alias the input; nil for none.
-func (r *reader) take(n uint64) []byte {
-	if n > uint64(len(r.b)) {
-		r.fail("%d bytes announced, %d there", n, len(r.b))
-		return nil
-	}
-	if n == 0 {
-		return nil
-	}
-	v := r.b[:n:n]
-	r.b = r.b[n:]
-	return v
-}
-
-func (r *reader) bytes() []byte  { return r.take(r.uvarint()) }
+func (r *reader) uint32() uint32 { return uint32(r.Fit(r.Uvarint(), 32)) }
+func (r *reader) bytes() []byte  { return r.Take(r.Uvarint()) }
 func (r *reader) string() string { return string(r.bytes()) }
+
+// count reads the length of a list of at most limit elements, each of which takes at least a byte.
+func (r *reader) count(limit uint64) int {
+	n := r.Uvarint()
+	if n > limit {
+		r.Fail("a list of %d", n)
+		return 0
+	}
+	return r.Count(n, 1)
+}
 
 // making reads how an entry is made. more are the further flags that may be set.
 func (r *reader) making(more byte) (dir, ephemeral bool, acl ACL, f byte) {
-	f = r.flags(flagDir | flagEphem | flagACL | more)
+	f = r.Flags(flagDir | flagEphem | flagACL | more)
 	if f&flagACL != 0 {
 		if acl = r.acl(); acl == (ACL{}) {
-			r.fail("ACL names that are empty")
+			r.Fail("ACL names that are empty")
 		}
 	}
 	return f&flagDir != 0, f&flagEphem != 0, acl, f
@@ -293,24 +220,24 @@ func (r *reader) acl() ACL { return ACL{Read: r.string(), Write: r.string(), Cha
 
 func (r *reader) conds(list []Cond) []Cond {
 	for range r.count(OpsMax) {
-		c := Cond{Kind: CondKind(r.byte())}
+		c := Cond{Kind: CondKind(r.Byte())}
 		switch {
-		case r.err != nil:
+		case r.Err() != nil:
 			return nil
 		case c.Kind < CondGeneration || c.Kind > CondInstance:
-			r.fail("%w: condition %d", ErrKind, c.Kind)
+			r.Fail("%w: condition %d", ErrKind, c.Kind)
 			return nil
 		case c.Kind == CondHolds:
 			c.Sequencer.Cell = r.string()
-			c.Sequencer.Epoch = r.uvarint()
+			c.Sequencer.Epoch = r.Uvarint()
 			c.Sequencer.Path = r.string()
-			c.Sequencer.Mode = fence.Mode(r.byte())
-			c.Sequencer.Generation = r.uvarint()
+			c.Sequencer.Mode = fence.Mode(r.Byte())
+			c.Sequencer.Generation = r.Uvarint()
 		default:
 			c.Path = r.string()
 			switch c.Kind {
 			case CondGeneration, CondInstance:
-				c.Generation = r.uvarint()
+				c.Generation = r.Uvarint()
 			case CondValue:
 				c.Value = r.bytes()
 			}
@@ -322,12 +249,12 @@ func (r *reader) conds(list []Cond) []Cond {
 
 func (r *reader) ops(list []Op) []Op {
 	for range r.count(OpsMax) {
-		o := Op{Kind: OpKind(r.byte())}
-		if r.err != nil {
+		o := Op{Kind: OpKind(r.Byte())}
+		if r.Err() != nil {
 			return nil
 		}
 		if !o.Kind.Known() {
-			r.fail("%w: operation %d", ErrKind, o.Kind)
+			r.Fail("%w: operation %d", ErrKind, o.Kind)
 			return nil
 		}
 		o.Path = r.string()
@@ -340,7 +267,7 @@ func (r *reader) ops(list []Op) []Op {
 		case OpCreateFor:
 			o.Data = r.bytes()
 			o.ACL = r.acl()
-			o.TTL = r.uvarint()
+			o.TTL = r.Uvarint()
 		case OpAdd:
 			o.Number = r.varint()
 			o.Bound = r.varint()

@@ -36,20 +36,18 @@ func ParseEntry(b []byte) (LogEntry, error) {
 	if len(b) > EntryBytes {
 		return e, fmt.Errorf("%w: log entry of %d bytes", ErrEncoding, len(b))
 	}
-	r := reader{b: b}
-	if err := r.version(); err != nil {
+	var r reader
+	if err := r.begin(b); err != nil {
 		return e, fmt.Errorf("log entry: %w", err)
 	}
-	if v := r.take(8); v != nil {
-		e.Origin = binary.LittleEndian.Uint64(v)
-	}
-	e.Number = r.uvarint()
+	e.Origin = r.Uint64()
+	e.Number = r.Uvarint()
 	e.N = r.count(EntryMax)
-	e.left, e.rest = e.N, r.b
+	e.left, e.rest = e.N, r.Rest()
 	for range e.N {
 		r.bytes()
 	}
-	if err := r.end(); err != nil {
+	if err := r.End(); err != nil {
 		return LogEntry{}, fmt.Errorf("log entry: %w", err)
 	}
 	return e, nil
@@ -61,12 +59,13 @@ func (e *LogEntry) Next() (raw []byte, ok bool, err error) {
 	if e.left == 0 {
 		return nil, false, nil
 	}
-	r := reader{b: e.rest}
+	var r reader
+	r.Reset(e.rest, ErrEncoding)
 	raw = r.bytes()
-	if r.err != nil {
-		return nil, false, r.err
+	if r.Err() != nil {
+		return nil, false, r.Err()
 	}
-	e.rest = r.b
+	e.rest = r.Rest()
 	e.left--
 	return raw, true, nil
 }

@@ -305,24 +305,3 @@ func ForLeader(raw []byte) bool {
 
 // Frees reports whether an encoded command does nothing but give something back; see [Kind.GivesBack].
 func Frees(raw []byte) bool { return kindOf(raw).GivesBack() }
-
-// PrincipalOf gives the principal that an encoded command names. ok is false for commands that have none, which are the
-// cell's own, and for what cannot be decoded.
-func PrincipalOf(raw []byte) (principal string, ok bool) {
-	r := reader{b: raw}
-	if r.version() != nil {
-		return "", false
-	}
-	switch kinds[r.byte()].head {
-	case headSession:
-		r.uvarint() // Session
-	case headNumber:
-		r.uvarint() // Session
-		r.uvarint() // Seq
-		r.uvarint() // AckedBelow
-	default:
-		return "", false
-	}
-	principal = r.string()
-	return principal, r.err == nil
-}

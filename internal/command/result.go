@@ -3,7 +3,6 @@ package command
 import (
 	"encoding/binary"
 	"fmt"
-	"math"
 )
 
 // A result begins with version, code, revision and a mask that tells which of these follow, in this order. A part is
@@ -93,15 +92,15 @@ func appendStat(dst []byte, s *Stat) []byte {
 // passed on. After an error r is undefined.
 func DecodeResult(b []byte, r *Result) (rest []byte, err error) {
 	*r = Result{}
-	d := reader{b: b}
-	if err := d.version(); err != nil {
+	var d reader
+	if err := d.begin(b); err != nil {
 		return nil, err
 	}
-	r.Code = Code(d.byte())
-	r.Revision = d.uvarint()
-	mask := d.uvarint()
+	r.Code = Code(d.Byte())
+	r.Revision = d.Uvarint()
+	mask := d.Uvarint()
 	if mask >= hasEnd {
-		d.fail("result with parts %#x", mask)
+		d.Fail("result with parts %#x", mask)
 		mask = 0
 	}
 	if mask&hasPath != 0 {
@@ -114,60 +113,49 @@ func DecodeResult(b []byte, r *Result) (rest []byte, err error) {
 		r.Number = d.varint()
 	}
 	if mask&hasGeneration != 0 {
-		r.Generation = d.uvarint()
+		r.Generation = d.Uvarint()
 	}
 	if mask&hasSlot != 0 {
 		r.Slot = d.uint32()
 	}
 	if mask&hasFloor != 0 {
-		r.Floor = d.uvarint()
+		r.Floor = d.Uvarint()
 	}
 	r.Queued = mask&hasQueued != 0
 	r.Succeeded = mask&hasSucceeded != 0
 	if mask&hasEntries != 0 {
 		for range d.count(OpsMax) {
 			e := Entry{Path: d.string(), Data: d.bytes(), Stat: d.stat()}
-			if d.err != nil {
+			if d.Err() != nil {
 				break
 			}
 			r.Entries = append(r.Entries, e)
 		}
 	}
 	if mask&hasRight != 0 {
-		r.Right = Right(d.byte())
+		r.Right = Right(d.Byte())
 	}
 	if mask&hasSeal != 0 {
 		r.Seal = d.bytes()
 	}
-	if d.err == nil && r.mask() != mask {
-		d.fail("a part that is zero")
+	if d.Err() == nil && r.mask() != mask {
+		d.Fail("a part that is zero")
 	}
-	if d.err != nil {
-		return nil, fmt.Errorf("result: %w", d.err)
+	if d.Err() != nil {
+		return nil, fmt.Errorf("result: %w", d.Err())
 	}
-	return d.b, nil
+	return d.Rest(), nil
 }
 
 func (r *reader) stat() Stat {
 	s := Stat{
-		Instance: r.uvarint(), Generation: r.uvarint(), LockGeneration: r.uvarint(), ACLGeneration: r.uvarint(),
-		Revision: r.uvarint(),
+		Instance: r.Uvarint(), Generation: r.Uvarint(), LockGeneration: r.Uvarint(), ACLGeneration: r.Uvarint(),
+		Revision: r.Uvarint(), Checksum: r.Uint64(), Size: r.int(), Children: r.int(),
 	}
-	if b := r.take(8); b != nil {
-		s.Checksum = binary.LittleEndian.Uint64(b)
-	}
-	s.Size = r.int()
-	s.Children = r.int()
-	f := r.flags(flagDir | flagEphem)
+	f := r.Flags(flagDir | flagEphem)
 	s.Dir, s.Ephemeral = f&flagDir != 0, f&flagEphem != 0
 	return s
 }
 
-func (r *reader) int() int {
-	v := r.uvarint()
-	if v > math.MaxInt32 { // so that every machine reads what any machine wrote
-		r.fail("size %d", v)
-		return 0
-	}
-	return int(v)
-}
+// int reads a size that every machine can hold, whichever machine wrote it.
+func (r *reader) int() int { return int(r.Fit(r.Uvarint(), 31)) }

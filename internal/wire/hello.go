@@ -64,13 +64,12 @@ func AppendFault(b []byte, f *Fault) []byte {
 
 // DecodeFault is the inverse of AppendFault.
 func DecodeFault(b []byte) (*Fault, error) {
-	d := decoder{b: b}
-	f := d.fault()
-	return f, d.end()
+	d := newDecoder(b)
+	return finish(&d, d.fault())
 }
 
 func (d *decoder) fault() *Fault {
-	return &Fault{Codes: d.bytes(), Text: string(d.bytes())}
+	return &Fault{Codes: d.bytes(), Text: d.string()}
 }
 
 // AppendHello appends h with its head to b. It fails if the result would be larger than MaxHello allows.
@@ -125,17 +124,14 @@ func ReadHello(r io.Reader) (*Hello, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := decoder{b: b}
-	h := &Hello{Purpose: Purpose(d.u8())}
-	copy(h.Cell[:], d.take(len(h.Cell)))
-	h.Server = string(d.bytes())
-	h.ID = string(d.bytes())
-	h.To = string(d.bytes())
-	h.Level = d.u32()
-	if err := d.end(); err != nil {
-		return nil, err
-	}
-	return h, nil
+	d := newDecoder(b)
+	h := &Hello{Purpose: Purpose(d.Byte())}
+	copy(h.Cell[:], d.Take(uint64(len(h.Cell))))
+	h.Server = d.string()
+	h.ID = d.string()
+	h.To = d.string()
+	h.Level = d.Uint32()
+	return finish(&d, h)
 }
 
 // ReadWelcome reads a Welcome. It reads not one byte more and allocates at most MaxHello.
@@ -144,15 +140,12 @@ func ReadWelcome(r io.Reader) (*Welcome, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := decoder{b: b}
-	w := &Welcome{Server: string(d.bytes()), ID: string(d.bytes()), Level: d.u32()}
-	if d.bool() {
+	d := newDecoder(b)
+	w := &Welcome{Server: d.string(), ID: d.string(), Level: d.Uint32()}
+	if d.Bool() {
 		w.Fault = d.fault()
 	}
-	if err := d.end(); err != nil {
-		return nil, err
-	}
-	return w, nil
+	return finish(&d, w)
 }
 
 func readBody(r io.Reader) ([]byte, error) {

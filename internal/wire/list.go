@@ -34,20 +34,20 @@ func AppendListCall(b []byte, c *ListCall) []byte {
 
 // ParseListCall decodes what AppendListCall made.
 func ParseListCall(b []byte) (ListCall, error) {
-	d := decoder{b: b}
-	c := ListCall{Number: d.u64()}
-	after, most := string(d.bytes()), d.u32()
+	d := newDecoder(b)
+	c := ListCall{Number: d.Uint64()}
+	after, most := d.string(), d.Uint32()
 	c.Query = d.query()
 	c.Query.After, c.Query.Most = after, most
-	if d.err == nil && (c.Query.Kind != QueryList || most == 0) {
-		d.fail("a list by a query of kind %d, of %d children at most", c.Query.Kind, most)
+	if c.Query.Kind != QueryList || most == 0 {
+		d.Fail("a list by a query of kind %d, of %d children at most", c.Query.Kind, most)
 	}
-	if len(d.b) > 0 {
-		if c.Query.Bytes = d.u32(); c.Query.Bytes == 0 {
-			d.fail("a list with no bytes of contents")
+	if len(d.Rest()) > 0 {
+		if c.Query.Bytes = d.Uint32(); c.Query.Bytes == 0 {
+			d.Fail("a list with no bytes of contents")
 		}
 	}
-	return c, d.end()
+	return finish(&d, c)
 }
 
 // AppendMoreCall encodes c.
@@ -57,12 +57,12 @@ func AppendMoreCall(b []byte, c *MoreCall) []byte {
 
 // ParseMoreCall decodes what AppendMoreCall made.
 func ParseMoreCall(b []byte) (MoreCall, error) {
-	d := decoder{b: b}
-	c := MoreCall{Number: d.u64(), Most: d.u32()}
-	if d.err == nil && c.Most == 0 {
-		d.fail("a list of no children")
+	d := newDecoder(b)
+	c := MoreCall{Number: d.Uint64(), Most: d.Uint32()}
+	if c.Most == 0 {
+		d.Fail("a list of no children")
 	}
-	return c, d.end()
+	return finish(&d, c)
 }
 
 // AppendListed encodes a part of a directory. It has owners: whoever asks for one can read them.
@@ -74,15 +74,12 @@ func AppendListed(b []byte, a *Answer) []byte {
 
 // ParseListed decodes what AppendListed made.
 func ParseListed(b []byte) (Answer, error) {
-	d := decoder{b: b}
-	more := d.bool()
+	d := newDecoder(b)
+	more := d.Bool()
 	a := d.answer()
 	a.More = more
-	if d.err == nil && !a.Owners {
-		d.fail("a part of a directory without owners")
+	if !a.Owners {
+		d.Fail("a part of a directory without owners")
 	}
-	if err := d.end(); err != nil {
-		return Answer{}, err
-	}
-	return a, nil
+	return finish(&d, a)
 }

@@ -27,8 +27,8 @@ func AppendLocalAnswer(b []byte, a *LocalAnswer) []byte {
 
 // ParseLocalAnswer decodes what AppendLocalAnswer made.
 func ParseLocalAnswer(b []byte) (LocalAnswer, error) {
-	d := decoder{b: b}
+	d := newDecoder(b)
 	a := LocalAnswer{CacheAnswer: d.grant()}
-	a.Lasts, a.Index = d.duration(), d.u64()
-	return a, d.end()
+	a.Lasts, a.Index = d.duration(), d.Uint64()
+	return finish(&d, a)
 }

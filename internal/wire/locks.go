@@ -45,12 +45,12 @@ func AppendLocksCall(b []byte, c *LocksCall) []byte {
 
 // ParseLocksCall decodes what AppendLocksCall made.
 func ParseLocksCall(b []byte) (LocksCall, error) {
-	d := decoder{b: b}
-	c := LocksCall{Path: string(d.bytes()), Below: d.bool(), After: string(d.bytes()), Most: d.u32(), Session: d.u64(), Seq: d.u64()}
-	if d.err == nil && c.Below && c.Most == 0 {
-		d.fail("a part of no locks")
+	d := newDecoder(b)
+	c := LocksCall{Path: d.string(), Below: d.Bool(), After: d.string(), Most: d.Uint32(), Session: d.Uint64(), Seq: d.Uint64()}
+	if c.Below && c.Most == 0 {
+		d.Fail("a part of no locks")
 	}
-	return c, d.end()
+	return finish(&d, c)
 }
 
 // AppendLocksAnswer encodes a.
@@ -70,25 +70,22 @@ func AppendLocksAnswer(b []byte, a *LocksAnswer) []byte {
 
 // ParseLocksAnswer decodes what AppendLocksAnswer made.
 func ParseLocksAnswer(b []byte) (LocksAnswer, error) {
-	d := decoder{b: b}
-	a := LocksAnswer{Revision: d.u64()}
+	d := newDecoder(b)
+	a := LocksAnswer{Revision: d.Uint64()}
 	const least = 4 + 1 + 8 + 4 + 8 + 1 + 8
 	if n := d.count(least); n > 0 {
 		a.Locks = make([]LockAt, 0, n)
 		for range n {
-			l := LockAt{Path: string(d.bytes()), State: d.lockState(), Ahead: d.size()}
-			if len(l.State.Holders) > 0 && d.err == nil {
+			l := LockAt{Path: d.string(), State: d.lockState(), Ahead: d.size()}
+			if len(l.State.Holders) > 0 {
 				l.Held = make([]HeldTime, len(l.State.Holders))
 				for i := range l.Held {
-					l.Held[i] = HeldTime{d.duration(), d.bool()}
+					l.Held[i] = HeldTime{d.duration(), d.Bool()}
 				}
 			}
 			a.Locks = append(a.Locks, l)
 		}
 	}
-	a.Next = string(d.bytes())
-	if err := d.end(); err != nil {
-		return LocksAnswer{}, err
-	}
-	return a, nil
+	a.Next = d.string()
+	return finish(&d, a)
 }

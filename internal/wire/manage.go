@@ -23,13 +23,10 @@ func AppendManageCall(b []byte, c *MemberCall) []byte {
 
 // ParseManageCall decodes what AppendManageCall made.
 func ParseManageCall(b []byte) (MemberCall, error) {
-	d := decoder{b: b}
+	d := newDecoder(b)
 	c := d.memberCall(memberEnd - 1)
-	c.Session = d.u64()
-	if err := d.end(); err != nil {
-		return MemberCall{}, err
-	}
-	return c, nil
+	c.Session = d.Uint64()
+	return finish(&d, c)
 }
 
 // AppendManageAnswer encodes a with its Step.
@@ -39,13 +36,10 @@ func AppendManageAnswer(b []byte, a *MemberAnswer) []byte {
 
 // ParseManageAnswer decodes what AppendManageAnswer made.
 func ParseManageAnswer(b []byte) (MemberAnswer, error) {
-	d := decoder{b: b}
+	d := newDecoder(b)
 	a := d.memberAnswer()
-	a.Step = string(d.bytes())
-	if err := d.end(); err != nil {
-		return MemberAnswer{}, err
-	}
-	return a, nil
+	a.Step = d.string()
+	return finish(&d, a)
 }
 
 // BackupCall asks for a part of a backup.
@@ -68,12 +62,12 @@ func AppendBackupCall(b []byte, c *BackupCall) []byte {
 
 // ParseBackupCall decodes what AppendBackupCall made.
 func ParseBackupCall(b []byte) (BackupCall, error) {
-	d := decoder{b: b}
-	c := BackupCall{Number: d.u64(), At: d.u64(), Most: d.u32()}
-	if d.err == nil && c.Most == 0 {
-		d.fail("a part of no bytes")
+	d := newDecoder(b)
+	c := BackupCall{Number: d.Uint64(), At: d.Uint64(), Most: d.Uint32()}
+	if c.Most == 0 {
+		d.Fail("a part of no bytes")
 	}
-	return c, d.end()
+	return finish(&d, c)
 }
 
 // AppendBackupPart encodes p.
@@ -81,7 +75,6 @@ func AppendBackupPart(b []byte, p *BackupPart) []byte { return putBytes(putBool(
 
 // ParseBackupPart decodes what AppendBackupPart made. Data aliases b.
 func ParseBackupPart(b []byte) (BackupPart, error) {
-	d := decoder{b: b}
-	p := BackupPart{More: d.bool(), Data: d.bytes()}
-	return p, d.end()
+	d := newDecoder(b)
+	return finish(&d, BackupPart{More: d.Bool(), Data: d.bytes()})
 }

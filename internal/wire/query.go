@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"math"
 	"slices"
 
 	"github.com/chubbygo/chubby/fence"
@@ -119,26 +118,16 @@ func putStored(b []byte, e *Stored) []byte {
 }
 
 func (d *decoder) stored() Stored {
-	return Stored{Path: string(d.bytes()), Data: d.bytes(), Stat: command.Stat{
-		Instance: d.u64(), Generation: d.u64(), LockGeneration: d.u64(), ACLGeneration: d.u64(), Revision: d.u64(), Checksum: d.u64(),
-		Size: d.size(), Children: d.size(), Dir: d.bool(), Ephemeral: d.bool(),
+	return Stored{Path: d.string(), Data: d.bytes(), Stat: command.Stat{
+		Instance: d.Uint64(), Generation: d.Uint64(), LockGeneration: d.Uint64(), ACLGeneration: d.Uint64(), Revision: d.Uint64(),
+		Checksum: d.Uint64(), Size: d.size(), Children: d.size(), Dir: d.Bool(), Ephemeral: d.Bool(),
 	}}
 }
 
-// size reads one that every machine can hold.
-func (d *decoder) size() int {
-	v := d.u64()
-	if v > math.MaxInt32 {
-		d.fail("size %d", v)
-		return 0
-	}
-	return int(v)
-}
-
 func (d *decoder) mode() fence.Mode {
-	m := fence.Mode(d.u8())
+	m := fence.Mode(d.Byte())
 	if m != 0 && m != fence.Exclusive && m != fence.Shared {
-		d.fail("mode %d", m)
+		d.Fail("mode %d", m)
 		return 0
 	}
 	return m
@@ -160,11 +149,11 @@ func putQuery(b []byte, q *Query) []byte {
 }
 
 func (d *decoder) query() Query {
-	q := Query{Kind: QueryKind(d.u8()), Path: string(d.bytes()), Session: d.u64(), Seq: d.u64(), Sequencer: fence.Sequencer{
-		Cell: string(d.bytes()), Epoch: d.u64(), Path: string(d.bytes()), Mode: d.mode(), Generation: d.u64(),
-	}, Write: d.bool(), Change: d.bool(), Instance: d.u64(), Seal: d.bytes()}
-	if d.err == nil && (q.Kind == 0 || q.Kind >= queryEnd) {
-		d.fail("query of kind %d", q.Kind)
+	q := Query{Kind: QueryKind(d.Byte()), Path: d.string(), Session: d.Uint64(), Seq: d.Uint64(), Sequencer: fence.Sequencer{
+		Cell: d.string(), Epoch: d.Uint64(), Path: d.string(), Mode: d.mode(), Generation: d.Uint64(),
+	}, Write: d.Bool(), Change: d.Bool(), Instance: d.Uint64(), Seal: d.bytes()}
+	if q.Kind == 0 || q.Kind >= queryEnd {
+		d.Fail("query of kind %d", q.Kind)
 	}
 	return q
 }
@@ -174,9 +163,8 @@ func AppendQuery(b []byte, q *Query) []byte { return putQuery(b, q) }
 
 // ParseQuery decodes what AppendQuery made.
 func ParseQuery(b []byte) (Query, error) {
-	d := decoder{b: b}
-	q := d.query()
-	return q, d.end()
+	d := newDecoder(b)
+	return finish(&d, d.query())
 }
 
 // AppendPeek encodes p.
@@ -184,9 +172,8 @@ func AppendPeek(b []byte, p *Peek) []byte { return putQuery(le.AppendUint64(b, p
 
 // ParsePeek decodes what AppendPeek made.
 func ParsePeek(b []byte) (Peek, error) {
-	d := decoder{b: b}
-	p := Peek{Seen: d.u64(), Query: d.query()}
-	return p, d.end()
+	d := newDecoder(b)
+	return finish(&d, Peek{Seen: d.Uint64(), Query: d.query()})
 }
 
 func putLockState(b []byte, l *LockState) []byte {
@@ -203,14 +190,14 @@ func putLockState(b []byte, l *LockState) []byte {
 }
 
 func (d *decoder) lockState() LockState {
-	l := LockState{Mode: d.mode(), Generation: d.u64()}
+	l := LockState{Mode: d.mode(), Generation: d.Uint64()}
 	if n := d.count(8 + 4 + 8); n > 0 {
 		l.Holders = make([]LockHolder, 0, n)
 		for range n {
-			l.Holders = append(l.Holders, LockHolder{Session: d.u64(), Name: string(d.bytes()), Since: d.u64()})
+			l.Holders = append(l.Holders, LockHolder{Session: d.Uint64(), Name: d.string(), Since: d.Uint64()})
 		}
 	}
-	l.Waiters, l.Delayed = d.size(), d.bool()
+	l.Waiters, l.Delayed = d.size(), d.Bool()
 	return l
 }
 
@@ -247,7 +234,7 @@ func AppendAnswer(b []byte, a *Answer) []byte {
 }
 
 func (d *decoder) answer() Answer {
-	a := Answer{Code: command.Code(d.u8()), Revision: d.u64(), Entry: d.stored()}
+	a := Answer{Code: command.Code(d.Byte()), Revision: d.Uint64(), Entry: d.stored()}
 	if n := d.count(storedBytes); n > 0 {
 		a.Entries = make([]Stored, 0, n)
 		for range n {
@@ -255,19 +242,19 @@ func (d *decoder) answer() Answer {
 		}
 	}
 	a.Lock = d.lockState()
-	a.Grant = Grant{Generation: d.u64(), Held: d.bool(), Waiting: d.bool(), Live: d.bool()}
-	a.Holds = d.bool()
-	a.Right, a.Seal = command.Right(d.u8()), d.bytes()
-	if a.Owners = len(d.b) > 0; a.Owners {
-		a.Entry.Session = d.u64()
+	a.Grant = Grant{Generation: d.Uint64(), Held: d.Bool(), Waiting: d.Bool(), Live: d.Bool()}
+	a.Holds = d.Bool()
+	a.Right, a.Seal = command.Right(d.Byte()), d.bytes()
+	if a.Owners = len(d.Rest()) > 0; a.Owners {
+		a.Entry.Session = d.Uint64()
 		for i := range a.Entries {
-			a.Entries[i].Session = d.u64()
+			a.Entries[i].Session = d.Uint64()
 		}
 	}
-	if a.TTLs = len(d.b) > 0; a.TTLs {
-		a.Entry.TTL = d.u64()
+	if a.TTLs = len(d.Rest()) > 0; a.TTLs {
+		a.Entry.TTL = d.Uint64()
 		for i := range a.Entries {
-			a.Entries[i].TTL = d.u64()
+			a.Entries[i].TTL = d.Uint64()
 		}
 	}
 	return a
@@ -275,12 +262,8 @@ func (d *decoder) answer() Answer {
 
 // ParseAnswer decodes what AppendAnswer made. Contents alias b.
 func ParseAnswer(b []byte) (Answer, error) {
-	d := decoder{b: b}
-	a := d.answer()
-	if err := d.end(); err != nil {
-		return Answer{}, err
-	}
-	return a, nil
+	d := newDecoder(b)
+	return finish(&d, d.answer())
 }
 
 // AppendPeeked encodes p.
@@ -290,10 +273,6 @@ func AppendPeeked(b []byte, p *Peeked) []byte {
 
 // ParsePeeked decodes what AppendPeeked made. Contents alias b.
 func ParsePeeked(b []byte) (Peeked, error) {
-	d := decoder{b: b}
-	p := Peeked{Age: d.duration(), Answer: d.answer()}
-	if err := d.end(); err != nil {
-		return Peeked{}, err
-	}
-	return p, nil
+	d := newDecoder(b)
+	return finish(&d, Peeked{Age: d.duration(), Answer: d.answer()})
 }

@@ -24,7 +24,7 @@ func putHeader(b []byte, h raft.RPCHeader) []byte {
 }
 
 func (d *decoder) header() raft.RPCHeader {
-	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersion(d.u32()), ID: d.bytes(), Addr: d.bytes()}
+	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersion(d.Uint32()), ID: d.bytes(), Addr: d.bytes()}
 }
 
 // AppendAppendEntries encodes a request to append.
@@ -54,42 +54,38 @@ func AppendLogs(b []byte, logs []*raft.Log) []byte {
 
 // DecodeAppendEntries is the inverse of AppendAppendEntries.
 func DecodeAppendEntries(b []byte) (*raft.AppendEntriesRequest, error) {
-	d := decoder{b: b}
+	d := newDecoder(b)
 	m := &raft.AppendEntriesRequest{
 		RPCHeader:         d.header(),
-		Term:              d.u64(),
+		Term:              d.Uint64(),
 		Leader:            d.bytes(),
-		PrevLogEntry:      d.u64(),
-		PrevLogTerm:       d.u64(),
-		LeaderCommitIndex: d.u64(),
+		PrevLogEntry:      d.Uint64(),
+		PrevLogTerm:       d.Uint64(),
+		LeaderCommitIndex: d.Uint64(),
 		Entries:           d.logs(),
 	}
-	return m, d.end()
+	return finish(&d, m)
 }
 
 // DecodeLogs is the inverse of AppendLogs.
 func DecodeLogs(b []byte) ([]*raft.Log, error) {
-	d := decoder{b: b}
-	logs := d.logs()
-	return logs, d.end()
+	d := newDecoder(b)
+	return finish(&d, d.logs())
 }
 
 func (d *decoder) logs() []*raft.Log {
-	n := int64(d.u32())
-	if n > int64(len(d.b)/logBase) {
-		d.fail("%d entries declared in %d bytes", n, len(d.b))
-	}
-	if d.err != nil || n == 0 {
+	n := d.count(logBase)
+	if n == 0 {
 		return nil
 	}
 	logs := make([]raft.Log, n)
 	list := make([]*raft.Log, n)
 	for i := range logs {
 		l := &logs[i]
-		l.Index = d.u64()
-		l.Term = d.u64()
-		l.Type = raft.LogType(d.u8())
-		l.AppendedAt = fromUnixNano(int64(d.u64()))
+		l.Index = d.Uint64()
+		l.Term = d.Uint64()
+		l.Type = raft.LogType(d.Byte())
+		l.AppendedAt = fromUnixNano(int64(d.Uint64()))
 		l.Data = d.bytes()
 		l.Extensions = d.bytes()
 		list[i] = l
@@ -122,15 +118,15 @@ func AppendAppendEntriesResponse(b []byte, m *raft.AppendEntriesResponse) []byte
 
 // DecodeAppendEntriesResponse is the inverse of AppendAppendEntriesResponse.
 func DecodeAppendEntriesResponse(b []byte) (*raft.AppendEntriesResponse, error) {
-	d := decoder{b: b}
+	d := newDecoder(b)
 	m := &raft.AppendEntriesResponse{
 		RPCHeader:      d.header(),
-		Term:           d.u64(),
-		LastLog:        d.u64(),
-		Success:        d.bool(),
-		NoRetryBackoff: d.bool(),
+		Term:           d.Uint64(),
+		LastLog:        d.Uint64(),
+		Success:        d.Bool(),
+		NoRetryBackoff: d.Bool(),
 	}
-	return m, d.end()
+	return finish(&d, m)
 }
 
 // AppendVote encodes a request for a vote.
@@ -145,16 +141,16 @@ func AppendVote(b []byte, m *raft.RequestVoteRequest) []byte {
 
 // DecodeVote is the inverse of AppendVote.
 func DecodeVote(b []byte) (*raft.RequestVoteRequest, error) {
-	d := decoder{b: b}
+	d := newDecoder(b)
 	m := &raft.RequestVoteRequest{
 		RPCHeader:          d.header(),
-		Term:               d.u64(),
+		Term:               d.Uint64(),
 		Candidate:          d.bytes(),
-		LastLogIndex:       d.u64(),
-		LastLogTerm:        d.u64(),
-		LeadershipTransfer: d.bool(),
+		LastLogIndex:       d.Uint64(),
+		LastLogTerm:        d.Uint64(),
+		LeadershipTransfer: d.Bool(),
 	}
-	return m, d.end()
+	return finish(&d, m)
 }
 
 // AppendVoteResponse encodes the answer to a request for a vote.
@@ -167,9 +163,8 @@ func AppendVoteResponse(b []byte, m *raft.RequestVoteResponse) []byte {
 
 // DecodeVoteResponse is the inverse of AppendVoteResponse.
 func DecodeVoteResponse(b []byte) (*raft.RequestVoteResponse, error) {
-	d := decoder{b: b}
-	m := &raft.RequestVoteResponse{RPCHeader: d.header(), Term: d.u64(), Peers: d.bytes(), Granted: d.bool()}
-	return m, d.end()
+	d := newDecoder(b)
+	return finish(&d, &raft.RequestVoteResponse{RPCHeader: d.header(), Term: d.Uint64(), Peers: d.bytes(), Granted: d.Bool()})
 }
 
 // AppendPreVote encodes the question whether a request for a vote would be granted.
@@ -182,9 +177,8 @@ func AppendPreVote(b []byte, m *raft.RequestPreVoteRequest) []byte {
 
 // DecodePreVote is the inverse of AppendPreVote.
 func DecodePreVote(b []byte) (*raft.RequestPreVoteRequest, error) {
-	d := decoder{b: b}
-	m := &raft.RequestPreVoteRequest{RPCHeader: d.header(), Term: d.u64(), LastLogIndex: d.u64(), LastLogTerm: d.u64()}
-	return m, d.end()
+	d := newDecoder(b)
+	return finish(&d, &raft.RequestPreVoteRequest{RPCHeader: d.header(), Term: d.Uint64(), LastLogIndex: d.Uint64(), LastLogTerm: d.Uint64()})
 }
 
 // AppendPreVoteResponse encodes the answer to a pre-vote.
@@ -196,9 +190,8 @@ func AppendPreVoteResponse(b []byte, m *raft.RequestPreVoteResponse) []byte {
 
 // DecodePreVoteResponse is the inverse of AppendPreVoteResponse.
 func DecodePreVoteResponse(b []byte) (*raft.RequestPreVoteResponse, error) {
-	d := decoder{b: b}
-	m := &raft.RequestPreVoteResponse{RPCHeader: d.header(), Term: d.u64(), Granted: d.bool()}
-	return m, d.end()
+	d := newDecoder(b)
+	return finish(&d, &raft.RequestPreVoteResponse{RPCHeader: d.header(), Term: d.Uint64(), Granted: d.Bool()})
 }
 
 // AppendInstallSnapshot encodes what goes before the bytes of a snapshot.
@@ -217,23 +210,20 @@ func AppendInstallSnapshot(b []byte, m *raft.InstallSnapshotRequest) []byte {
 
 // DecodeInstallSnapshot is the inverse of AppendInstallSnapshot.
 func DecodeInstallSnapshot(b []byte) (*raft.InstallSnapshotRequest, error) {
-	d := decoder{b: b}
+	d := newDecoder(b)
 	m := &raft.InstallSnapshotRequest{
 		RPCHeader:          d.header(),
-		SnapshotVersion:    raft.SnapshotVersion(d.u32()),
-		Term:               d.u64(),
+		SnapshotVersion:    raft.SnapshotVersion(d.Uint32()),
+		Term:               d.Uint64(),
 		Leader:             d.bytes(),
-		LastLogIndex:       d.u64(),
-		LastLogTerm:        d.u64(),
+		LastLogIndex:       d.Uint64(),
+		LastLogTerm:        d.Uint64(),
 		Peers:              d.bytes(),
 		Configuration:      d.bytes(),
-		ConfigurationIndex: d.u64(),
-		Size:               int64(d.u64()),
+		ConfigurationIndex: d.Uint64(),
+		Size:               int64(d.Fit(d.Uint64(), 63)),
 	}
-	if m.Size < 0 {
-		d.fail("snapshot of %d bytes", m.Size)
-	}
-	return m, d.end()
+	return finish(&d, m)
 }
 
 // AppendInstallSnapshotResponse encodes the answer to a snapshot.
@@ -245,9 +235,8 @@ func AppendInstallSnapshotResponse(b []byte, m *raft.InstallSnapshotResponse) []
 
 // DecodeInstallSnapshotResponse is the inverse of AppendInstallSnapshotResponse.
 func DecodeInstallSnapshotResponse(b []byte) (*raft.InstallSnapshotResponse, error) {
-	d := decoder{b: b}
-	m := &raft.InstallSnapshotResponse{RPCHeader: d.header(), Term: d.u64(), Success: d.bool()}
-	return m, d.end()
+	d := newDecoder(b)
+	return finish(&d, &raft.InstallSnapshotResponse{RPCHeader: d.header(), Term: d.Uint64(), Success: d.Bool()})
 }
 
 // AppendTimeoutNow encodes the request to start an election at once.
@@ -255,9 +244,8 @@ func AppendTimeoutNow(b []byte, m *raft.TimeoutNowRequest) []byte { return putHe
 
 // DecodeTimeoutNow is the inverse of AppendTimeoutNow.
 func DecodeTimeoutNow(b []byte) (*raft.TimeoutNowRequest, error) {
-	d := decoder{b: b}
-	m := &raft.TimeoutNowRequest{RPCHeader: d.header()}
-	return m, d.end()
+	d := newDecoder(b)
+	return finish(&d, &raft.TimeoutNowRequest{RPCHeader: d.header()})
 }
 
 // AppendTimeoutNowResponse encodes the answer to a TimeoutNowRequest.
@@ -267,7 +255,6 @@ func AppendTimeoutNowResponse(b []byte, m *raft.TimeoutNowResponse) []byte {
 
 // DecodeTimeoutNowResponse is the inverse of AppendTimeoutNowResponse.
 func DecodeTimeoutNowResponse(b []byte) (*raft.TimeoutNowResponse, error) {
-	d := decoder{b: b}
-	m := &raft.TimeoutNowResponse{RPCHeader: d.header()}
-	return m, d.end()
+	d := newDecoder(b)
+	return finish(&d, &raft.TimeoutNowResponse{RPCHeader: d.header()})
 }
