@@ -12,7 +12,7 @@ import (
 	"github.com/chubbygo/chubby/internal/wire"
 )
 
-// Member is what clients need of the node that they have reached. It is a [member.Node], which explains each method.
+// Member is what clients need of the node that they have reached. [member.Node] explains the methods, and package monitor LocksFor.
 type Member interface {
 	Running() <-chan struct{}
 	Root() *state.State
@@ -36,5 +36,3 @@ type Member interface {
 	Halted() <-chan struct{}
 	StopCause() error
 }
-
-var _ Member = (*member.Node)(nil)
