@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/hour"
+	"github.com/chubbygo/chubby/internal/monitor"
 	"github.com/chubbygo/chubby/internal/rule"
 	"github.com/chubbygo/chubby/internal/wire"
 )
@@ -45,18 +45,9 @@ type Minute struct {
 	Median, P99 time.Duration // about; half of the Writes took at most Median, and 99 of 100 at most P99; 0 if there were none
 }
 
-// lastHour gives what a Status has of it.
-func (n *Node) lastHour() (began time.Time, past []PastEvent, minutes []Minute) {
-	h := n.member.Hour()
-	for _, m := range h.Writes.LastHour() {
-		minutes = append(minutes, Minute{m.At, m.Lasted, m.Writes, m.Median, m.P99})
-	}
-	return h.Began, pastOf(h.Cell.LastHour()), minutes
-}
-
-func pastOf(events []hour.Event) (past []PastEvent) {
-	kinds := [...]PastKind{hour.Led: PastLeader, hour.Leaderless: PastNoLeader, hour.Silent: PastSilent, hour.Elected: PastElected, hour.Expired: PastExpired}
-	for _, e := range events {
+func pastOf(h *monitor.History) (past []PastEvent) {
+	kinds := [...]PastKind{monitor.Led: PastLeader, monitor.Leaderless: PastNoLeader, monitor.Silent: PastSilent, monitor.Elected: PastElected, monitor.Expired: PastExpired}
+	for _, e := range h.LastHour() {
 		past = append(past, PastEvent{kinds[e.Kind], e.At, e.Who, e.Before, e.Path, int(e.Locks), e.Lasted, e.Open, int(e.More)})
 	}
 	return past
@@ -98,21 +89,26 @@ func (n *Node) Overview(ctx context.Context, search string) (Overview, error) {
 	if ctx == nil {
 		return Overview{}, &Error{Op: "overview", Err: rule.ErrNilContext}
 	}
-	s, err := n.member.Survey(ctx, search[:min(len(search), searchMost)])
+	s, err := n.monitor.Survey(ctx, search[:min(len(search), searchMost)])
 	if err != nil {
 		return Overview{}, &Error{Op: "overview", Err: err}
 	}
-	o := Overview{ID: n.opts.ID, Time: s.At, Waited: s.Waited, Elections: s.Elections, Held: s.Survey.Held}
+	o := Overview{ID: n.opts.ID, Time: s.At, Waited: s.Waited, Elections: s.Elections, Held: s.Held}
 	for i := range s.Locks {
 		l := &s.Locks[i]
-		at := wire.LockAt{Path: l.Path, Held: s.Held[i], State: wire.LockState{Mode: l.Mode, Generation: l.Generation, Waiters: l.Waiters, Delayed: l.Delayed}}
+		at := wire.LockAt{Path: l.Path, State: wire.LockState{Mode: l.Mode, Generation: l.Generation, Waiters: l.Waiters, Delayed: l.Delayed}}
 		for _, h := range l.Holders {
 			at.State.Holders = append(at.State.Holders, wire.LockHolder{Session: h.Session, Name: h.Name, Since: h.Since})
+			at.Held = append(at.Held, s.Since(h.Since))
 		}
-		o.Locks = append(o.Locks, HeldLock{lockInfoOf(&at), l.All - len(l.Holders), l.Election, s.Longest[i].Time, s.Longest[i].AtLeast})
+		var longest wire.HeldTime
+		if l.First > 0 {
+			longest = s.Since(l.First)
+		}
+		o.Locks = append(o.Locks, HeldLock{lockInfoOf(&at), l.All - len(l.Holders), l.Election, longest.Time, longest.AtLeast})
 	}
 	root := n.member.Root()
-	for _, e := range pastOf(n.member.Hour().Named.LastHour()) {
+	for _, e := range pastOf(&n.monitor.LockHistory) {
 		if !root.Guarded() || e.Path != "" && root.Public(e.Path) {
 			o.Past = append(o.Past, e)
 		}

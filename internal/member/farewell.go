@@ -122,7 +122,7 @@ func (n *Node) askOthers(ctx context.Context, silent map[raft.ServerID]bool) (s 
 	}
 	answers := make(chan answer)
 	asked, voters := 0, len(n.Voters())
-	if id, _ := witness.In(n.servers(), n.server); id != "" {
+	if id, _ := witness.In(n.Servers(), n.server); id != "" {
 		s.stay++
 	}
 	for _, m := range n.Configuration().Servers {

@@ -67,7 +67,7 @@ func (p *proposer) apply(b *batch, term *leadership.Term) {
 		b.entry.Decided()
 	}
 	if s == wire.Applied {
-		p.node.hour.Writes.Add(len(b.props), time.Since(start))
+		p.node.opts.Listener.Wrote(len(b.props), time.Since(start))
 	} else {
 		p.mu.Lock()
 		p.leave(b)

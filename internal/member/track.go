@@ -32,12 +32,9 @@ func (n *Node) track() {
 		if r.term != nil {
 			leader = n.server
 		}
-		// After the leader: the term is that in which it leads, or a newer one.
-		running := n.raft.Load()
-		term := running.CurrentTerm()
-		n.story.sees(leader, term, running.LastContact())
-		if leader != "" {
-			n.meters.Leaders.saw(leader, term)
+		if running := n.raft.Load(); n.Life().Err() == nil { // a node that stops has not lost its leader
+			// The term is read after the leader, so it is not older.
+			n.opts.Listener.LeaderChanged(Leader{Server: leader, Self: leader == n.server, Term: running.CurrentTerm(), Heard: running.LastContact()})
 		}
 		if leader != "" && leader != known {
 			if known != "" {

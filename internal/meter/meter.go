@@ -1,9 +1,10 @@
-// Package meter counts what a node does: for graphs in histograms and totals that only grow, and for whoever looks at the
-// node in figures of the last minute and hour. It knows nothing of what it counts, has no registry and no goroutine, and
-// the zero value of everything works. All methods are safe for concurrent use.
+// Package meter counts what a node does. Histograms and totals only grow, and are meant for graphs. The figures of the last minute
+// and the last hour are meant for Status. The package does not know what it counts, and has no registry and no goroutine. Every zero
+// value works, and all methods are safe for concurrent use.
 package meter
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -30,13 +31,15 @@ type Bucket struct {
 	Count uint64
 }
 
+// bucket returns the index of the first bound that took does not exceed, or len(bounds).
+func bucket(took time.Duration) int {
+	i, _ := slices.BinarySearch(bounds[:], took)
+	return i
+}
+
 // Observe adds one.
 func (h *Durations) Observe(took time.Duration) {
-	i := 0
-	for i < len(bounds) && took > bounds[i] {
-		i++
-	}
-	h.counts[i].Add(1)
+	h.counts[bucket(took)].Add(1)
 	h.sum.Add(int64(max(took, 0)))
 }
 
@@ -56,7 +59,7 @@ func (h *Durations) Read() (buckets []Bucket, count uint64, sum time.Duration) {
 // Total counts what happens, for ever and in the last hour.
 type Total struct {
 	all  atomic.Uint64
-	hour ring
+	hour ring[int]
 }
 
 // Add counts n more.
@@ -65,7 +68,7 @@ func (t *Total) Add(n int) {
 		return
 	}
 	t.all.Add(uint64(n))
-	t.hour.note(time.Minute, func(old int64) int64 { return old + int64(n) })
+	t.hour.note(time.Minute, func(v *int) { *v += n })
 }
 
 // All gives how many there were.
@@ -73,60 +76,61 @@ func (t *Total) All() uint64 { return t.all.Load() }
 
 // LastHour gives how many there were in the last hour, and up to a minute before.
 func (t *Total) LastHour() (n int) {
-	t.hour.each(time.Minute, func(v int64) { n += int(v) })
+	t.hour.each(time.Minute, func(_ time.Time, v *int) { n += *v })
 	return n
 }
 
 // Slowest remembers the longest of the last minute.
-type Slowest struct{ minute ring }
+type Slowest struct{ minute ring[time.Duration] }
 
 // Observe adds one.
 func (s *Slowest) Observe(took time.Duration) {
-	s.minute.note(time.Second, func(old int64) int64 { return max(old, int64(took)) })
+	s.minute.note(time.Second, func(v *time.Duration) { *v = max(*v, took) })
 }
 
 // LastMinute gives the longest of the last minute, and up to a second before; 0 = there was none.
 func (s *Slowest) LastMinute() (longest time.Duration) {
-	s.minute.each(time.Second, func(v int64) { longest = max(longest, time.Duration(v)) })
+	s.minute.each(time.Second, func(_ time.Time, v *time.Duration) { longest = max(longest, *v) })
 	return longest
 }
 
-// ring has a number for each of the newest steps of time. It counts them by the monotonic clock, from its first use.
-type ring struct {
+// ring has a value for each of the newest steps of time. It counts the steps by the monotonic clock. The first one begins at a whole
+// step of the wall clock, so that the minutes of several nodes are the same.
+type ring[T any] struct {
 	mu    sync.Mutex
 	began time.Time
 	now   int64 // the newest step
-	steps [ringSteps]int64
+	steps [ringSteps]T
 }
 
 // ringSteps is one more than a minute has seconds and an hour has minutes: the present step has only begun.
 const ringSteps = 61
 
 // turn forgets what is too old. Called with mu held.
-func (r *ring) turn(step time.Duration) {
+func (r *ring[T]) turn(step time.Duration) {
 	if r.began.IsZero() {
-		r.began = time.Now()
+		now := time.Now()
+		r.began = now.Add(-now.Sub(now.Truncate(step))) // Truncate alone would drop the monotonic clock
 	}
 	now := int64(time.Since(r.began) / step)
 	for i := max(r.now+1, now-ringSteps+1); i <= now; i++ {
-		r.steps[i%ringSteps] = 0
+		r.steps[i%ringSteps] = *new(T)
 	}
 	r.now = max(r.now, now)
 }
 
-func (r *ring) note(step time.Duration, change func(old int64) int64) {
+func (r *ring[T]) note(step time.Duration, change func(*T)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.turn(step)
-	at := &r.steps[r.now%ringSteps]
-	*at = change(*at)
+	change(&r.steps[r.now%ringSteps])
 }
 
-func (r *ring) each(step time.Duration, f func(int64)) {
+func (r *ring[T]) each(step time.Duration, f func(began time.Time, v *T)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.turn(step)
-	for _, v := range r.steps {
-		f(v)
+	for i := max(0, r.now-ringSteps+1); i <= r.now; i++ {
+		f(r.began.Add(time.Duration(i)*step), &r.steps[i%ringSteps])
 	}
 }

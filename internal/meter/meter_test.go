@@ -84,6 +84,40 @@ func TestLately(t *testing.T) {
 	})
 }
 
+// A minute without writes is one with none if somebody counted, and else it is not known.
+func TestMinutes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var m Minutes
+		for i := range 100 {
+			took := 1500 * time.Microsecond
+			if i >= 95 {
+				took = 40 * time.Millisecond
+			}
+			m.Add(1, took)
+		}
+		time.Sleep(2*time.Minute + 10*time.Second)
+		m.Add(0, 0)
+		all := m.LastHour()
+		if len(all) != 2 || all[0].Writes != 100 || all[1].Writes != 0 || all[1].Lasted != 10*time.Second || all[1].P99 != 0 {
+			t.Fatalf("%+v", all)
+		}
+		if m := all[0]; m.Median < time.Millisecond || m.Median > 2*time.Millisecond || m.P99 < 20*time.Millisecond || m.P99 > 50*time.Millisecond || m.Lasted != time.Minute {
+			t.Errorf("%+v", m)
+		}
+		if all[0].Time.Second() != 0 || all[1].Time.Sub(all[0].Time) != 2*time.Minute {
+			t.Errorf("minutes at %v and %v", all[0].Time, all[1].Time)
+		}
+		time.Sleep(62 * time.Minute)
+		if all := m.LastHour(); len(all) != 0 {
+			t.Errorf("after an hour: %+v", all)
+		}
+		m.Add(1, time.Minute)
+		if all := m.LastHour(); len(all) != 1 || all[0].Median != bounds[len(bounds)-1] {
+			t.Errorf("one that took a minute: %+v", all)
+		}
+	})
+}
+
 func BenchmarkObserve(b *testing.B) {
 	var h Durations
 	var s Slowest

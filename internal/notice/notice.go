@@ -1,11 +1,16 @@
-// Package notice decides how often somebody is told of a thing, so that a log tells the story of a night and does not bury it.
+// Package notice limits how often the log says a thing, so that repeated lines do not bury the important ones.
 //
-// A thing that lasts is a [State]: it is told when it begins, after 1 and 10 minutes, each hour, and when it ends. A change, as
-// that of the cell leader, is told each time, within a [Budget]. Every other message passes a [Limit], which lets the same one
-// through once a minute and says how many it kept back. Nobody here writes a line: that is done where the thing is known.
+// A condition that lasts is a [State]. It is logged when it begins, after 1 and 10 minutes, each hour, and when it ends. A change, such
+// as that of the cell leader, is logged each time, within a [Budget]. Every other message passes a [Limit], which lets the same line
+// through once a minute and says how many it suppressed. The package itself writes no line.
 package notice
 
-import "time"
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
 
 // burst is how many things may be told one right after the other. A failover is two; a member whose cable is loose is hundreds.
 const burst = 6
@@ -16,8 +21,8 @@ type Budget struct {
 	since time.Time // since when spent has not become less
 }
 
-// Take reports whether something may be told at now, and if not, in which time.
-func (b *Budget) Take(now time.Time) (ok bool, wait time.Duration) {
+// Take reports whether something may be told at now.
+func (b *Budget) Take(now time.Time) bool {
 	if passed := int(now.Sub(b.since) / time.Minute); passed >= b.spent {
 		b.spent, b.since = 0, now
 	} else if passed > 0 {
@@ -25,10 +30,10 @@ func (b *Budget) Take(now time.Time) (ok bool, wait time.Duration) {
 		b.since = b.since.Add(time.Duration(passed) * time.Minute)
 	}
 	if b.spent == burst {
-		return false, time.Minute - now.Sub(b.since)
+		return false
 	}
 	b.spent++
-	return true, 0
+	return true
 }
 
 // State is one thing that lasts, like the silence of a member. Its owner looks at it now and then and says so. The zero value is
@@ -47,10 +52,8 @@ func (s *State) Lasts(now time.Time, d time.Duration) bool {
 	if s.told && d < s.next {
 		return false
 	}
-	if !s.told {
-		if ok, _ := s.budget.Take(now); !ok {
-			return false
-		}
+	if !s.told && !s.budget.Take(now) {
+		return false
 	}
 	s.told = true
 	switch {
@@ -64,7 +67,7 @@ func (s *State) Lasts(now time.Time, d time.Duration) bool {
 	return true
 }
 
-// Ends notes that the thing is over, and reports whether to tell of that: nobody needs to hear the end of what he has not heard of.
+// Ends notes that the thing is over, and reports whether to tell of that: only if its beginning was told.
 func (s *State) Ends() bool {
 	told := s.told
 	s.told, s.lasted = false, 0
@@ -73,3 +76,12 @@ func (s *State) Ends() bool {
 
 // For is how long the thing had lasted when it was looked at last; 0 if it does not.
 func (s *State) For() time.Duration { return s.lasted }
+
+// List sorts names, and joins the first most of them for a log line. It says how many it left out.
+func List(names []string, most int) string {
+	slices.Sort(names)
+	if len(names) <= most {
+		return strings.Join(names, " ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], " "), len(names)-most)
+}

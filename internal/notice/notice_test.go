@@ -67,7 +67,7 @@ func TestStateFlaps(t *testing.T) {
 	}
 }
 
-// In no hour more passes than a minute's worth each and one burst, and whoever waits as long as he is told may speak.
+// In no hour more passes than a minute's worth each and one burst, and a minute after a refusal something passes.
 func TestBudget(t *testing.T) {
 	for seed := range uint64(20) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
@@ -75,14 +75,11 @@ func TestBudget(t *testing.T) {
 		now := time.Now()
 		var taken []time.Time
 		for range 2000 {
-			ok, wait := b.Take(now)
-			if ok {
+			if b.Take(now) {
 				taken = append(taken, now)
-			} else if wait <= 0 || wait > time.Minute {
-				t.Fatalf("seed %d: wait for %v", seed, wait)
 			} else if rnd.IntN(2) == 0 {
-				if now = now.Add(wait); !func() bool { ok, _ = b.Take(now); return ok }() {
-					t.Fatalf("seed %d: refused after the time that was asked for", seed)
+				if now = now.Add(time.Minute); !b.Take(now) {
+					t.Fatalf("seed %d: refused after a minute", seed)
 				}
 				taken = append(taken, now)
 			}

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"testing"
@@ -13,11 +14,18 @@ import (
 	"github.com/chubbygo/chubby/internal/wire"
 )
 
+// withoutLocks is a Member that is not asked how locks stand.
+type withoutLocks struct{ *member.Node }
+
+func (withoutLocks) LocksFor(context.Context, string, *wire.LocksCall) (*wire.LocksAnswer, error) {
+	return nil, errors.ErrUnsupported
+}
+
 // A client may name a session before this member has heard of it, because it was opened through another one. Once the
 // session is known here, only the client that it belongs to is told what happens to it.
 func TestNobodyHearsOfOthersSessions(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
-	m := member.New(member.Config{Life: life.New(log, func() {}), Logger: log})
+	m := withoutLocks{member.New(member.Config{Life: life.New(log, func() {}), Logger: log})}
 	machine := state.NewMachine(state.New("test", 1))
 	m.Begin(machine.State())
 	g := New(Config{Member: m, Cell: "test"})

@@ -12,14 +12,14 @@ func TestToleratedBeforeTermOpens(t *testing.T) {
 		if lost == lead {
 			lost = nodes[1]
 		}
-		if got := lead.tolerated(lead.term.Load()); got != 1 {
+		if got := lead.Tolerated(); got != 1 {
 			t.Errorf("of three voters %d may fail, want 1", got)
 		}
 		lost.Stop()
 		<-lost.Done()
 		time.Sleep(5 * time.Second)
 		lead.proposer.setRoute(route{ctx: lead.Life()})
-		if got := lead.tolerated(lead.term.Load()); got != 0 {
+		if got := lead.Tolerated(); got != 0 {
 			t.Errorf("of three voters with a dead one %d may fail, want 0", got)
 		}
 	})

@@ -1,4 +1,4 @@
-package member
+package monitor
 
 import (
 	"math/rand/v2"
@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// Goal: whatever is forgotten, the chronicle says of each revision about when it was reached, or that it may be longer ago. Method: two
+// Goal: whatever is forgotten, revisionTimes says of each revision about when it was reached, or that it may be longer ago. Method: two
 // weeks in which the cell is now busy, now idle, and the node is away at times.
-func TestChronicle(t *testing.T) {
+func TestRevisionTimes(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
-	var c chronicle
+	var c revisionTimes
 	if ago, atLeast := c.since(5, time.Hour); ago != 0 || !atLeast {
 		t.Errorf("without a note: %v, %v", ago, atLeast)
 	}
@@ -29,10 +29,10 @@ func TestChronicle(t *testing.T) {
 			reached = append(reached, now)
 		}
 		if !away {
-			c.note(uint64(len(reached)), now)
+			c.add(uint64(len(reached)), now)
 		}
 	}
-	if n := len(c.mu.notes); n > notesMost {
+	if n := len(c.notes); n > notesMost {
 		t.Errorf("%d notes", n)
 	}
 	exact := 0

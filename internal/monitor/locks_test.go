@@ -1,4 +1,4 @@
-package member
+package monitor
 
 import (
 	"context"
@@ -14,9 +14,9 @@ import (
 
 // However many people look for whatever, looking takes a twentieth of one processor. Who has no turn in time hears that, or what was
 // found last.
-func TestCensus(t *testing.T) {
+func TestSurveysShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := census{turn: make(chan struct{}, 1)}
+		c := surveys{turn: make(chan struct{}, 1)}
 		looks, took := 0, 100*time.Millisecond
 		look := func(string) *Survey {
 			looks++
@@ -47,7 +47,7 @@ func TestCensus(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if part := time.Duration(looks) * took * censusPart; part > time.Since(start) || looks < 20 {
+		if part := time.Duration(looks) * took * surveyPart; part > time.Since(start) || looks < 20 {
 			t.Errorf("%d looks in %v", looks, time.Since(start))
 		}
 		if told < looks || refused == 0 {

@@ -1,4 +1,4 @@
-package notice
+package monitor
 
 import (
 	"context"
@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/chubbygo/chubby/internal/notice"
 )
 
 const (
@@ -38,8 +40,14 @@ type line struct {
 	record slog.Record
 }
 
-// NewQueue gives a queue in front of a logger, and a logger that writes to it.
-func NewQueue(log *slog.Logger) (*Queue, *slog.Logger) {
+// NewLogger returns the logger that a Node or a dialled Client uses in the place of the program's log, and the queue between the two.
+// The logger limits repeated lines; see notice.Limit.
+func NewLogger(log *slog.Logger) (*Queue, *slog.Logger) {
+	q, log := newQueue(log)
+	return q, notice.NewLimit(log)
+}
+
+func newQueue(log *slog.Logger) (*Queue, *slog.Logger) {
 	q := &Queue{to: log.Handler()}
 	if q.to == slog.DiscardHandler {
 		return q, log // no line needs a queue to get lost

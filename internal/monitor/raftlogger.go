@@ -1,4 +1,4 @@
-package member
+package monitor
 
 import (
 	"context"
@@ -8,21 +8,22 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// raftWords gives raft's lines to the node's logger, with the level that they have and component=raft.
+// raftLogger passes raft's lines to the node's logger, with component=raft.
 //
-// Two kinds come as DEBUG only: those below WARN, and those that story tells for the cell as a whole. While a member is down raft
-// writes several of these a second.
-type raftWords struct {
+// Lines keep their level, except that lines below WARN and those in perAttempt become DEBUG. While a member is down, raft writes
+// several of these a second.
+type raftLogger struct {
 	hclog.Logger // for what raft does not use
 	log          *slog.Logger
 }
 
-func newRaftWords(log *slog.Logger) raftWords {
-	return raftWords{hclog.NewNullLogger(), log.With("component", "raft")}
+// RaftLogger returns the logger for raft's configuration. log comes from NewLogger.
+func RaftLogger(log *slog.Logger) hclog.Logger {
+	return raftLogger{hclog.NewNullLogger(), log.With("component", "raft")}
 }
 
-// toldByStory are those of raft's WARN and ERROR lines that say of one attempt what story says of the member or the election.
-var toldByStory = map[string]bool{
+// perAttempt has raft's WARN and ERROR lines about single attempts. The Monitor says the same once, of the member or the election.
+var perAttempt = map[string]bool{
 	"failed to heartbeat to":                                        true,
 	"failed to contact":                                             true,
 	"failed to contact quorum of nodes, stepping down":              true,
@@ -52,8 +53,8 @@ var toldByStory = map[string]bool{
 	"heartbeat timeout reached, not part of a stable configuration or a non-voter, not triggering a leader election": true,
 }
 
-func (w raftWords) say(level slog.Level, msg string, args []any) {
-	if level < slog.LevelWarn || toldByStory[msg] {
+func (w raftLogger) say(level slog.Level, msg string, args []any) {
+	if level < slog.LevelWarn || perAttempt[msg] {
 		level = slog.LevelDebug
 	}
 	ctx := context.Background()
@@ -68,11 +69,11 @@ func (w raftWords) say(level slog.Level, msg string, args []any) {
 	w.log.Log(ctx, level, msg, args...)
 }
 
-func (w raftWords) Trace(string, ...any)           {}
-func (w raftWords) Debug(msg string, args ...any)  { w.say(slog.LevelDebug, msg, args) }
-func (w raftWords) Info(msg string, args ...any)   { w.say(slog.LevelInfo, msg, args) }
-func (w raftWords) Warn(msg string, args ...any)   { w.say(slog.LevelWarn, msg, args) }
-func (w raftWords) Error(msg string, args ...any)  { w.say(slog.LevelError, msg, args) }
-func (w raftWords) With(args ...any) hclog.Logger  { return raftWords{w.Logger, w.log.With(args...)} }
-func (w raftWords) Named(string) hclog.Logger      { return w }
-func (w raftWords) ResetNamed(string) hclog.Logger { return w }
+func (w raftLogger) Trace(string, ...any)           {}
+func (w raftLogger) Debug(msg string, args ...any)  { w.say(slog.LevelDebug, msg, args) }
+func (w raftLogger) Info(msg string, args ...any)   { w.say(slog.LevelInfo, msg, args) }
+func (w raftLogger) Warn(msg string, args ...any)   { w.say(slog.LevelWarn, msg, args) }
+func (w raftLogger) Error(msg string, args ...any)  { w.say(slog.LevelError, msg, args) }
+func (w raftLogger) With(args ...any) hclog.Logger  { return raftLogger{w.Logger, w.log.With(args...)} }
+func (w raftLogger) Named(string) hclog.Logger      { return w }
+func (w raftLogger) ResetNamed(string) hclog.Logger { return w }

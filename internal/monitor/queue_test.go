@@ -1,4 +1,4 @@
-package notice
+package monitor
 
 import (
 	"context"
@@ -59,7 +59,7 @@ func (h slowHandler) WithGroup(name string) slog.Handler {
 // Whoever writes lines goes on while the handler hangs. Afterwards the first 1,000 are there, in their order, and the number of the others.
 func TestQueueOutlastsHandler(t *testing.T) {
 	h := newSlowHandler()
-	q, log := NewQueue(slog.New(h))
+	q, log := newQueue(slog.New(h))
 	h.mu.Lock()
 	log = log.With("node", "a").WithGroup("g")
 	log.Info("first")
@@ -94,7 +94,7 @@ func TestQueueOutlastsHandler(t *testing.T) {
 func TestQueueFollowsLevel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newSlowHandler()
-		q, log := NewQueue(slog.New(h))
+		q, log := newQueue(slog.New(h))
 		step := func(level slog.Level, want string) {
 			t.Helper()
 			h.level.Set(level)

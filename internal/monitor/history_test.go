@@ -1,0 +1,85 @@
+package monitor
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+	"unicode/utf8"
+	"unsafe"
+)
+
+// However much happens, and whatever it is called, a Monitor keeps to its size, and what concerns the cell stays for its hour.
+func TestHistoryBound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := New(Config{Logger: slog.New(slog.DiscardHandler)})
+		l.CellHistory.add(Event{Kind: Led, Who: "a"})
+		long := strings.Repeat("界", 2000)
+		for i := range 50 * 6 {
+			for j := range 20 {
+				if name := fmt.Sprint(i, "-", j, long); l.LockHistory.room(Elected) {
+					l.LockHistory.add(Event{Kind: Elected, Path: "/" + name, Who: name, Before: name})
+				}
+			}
+			time.Sleep(10 * time.Second)
+		}
+		size := unsafe.Sizeof(*l)
+		seen := 0
+		for _, events := range []*History{&l.CellHistory, &l.LockHistory} {
+			size += uintptr(events.most) * unsafe.Sizeof(Event{})
+			for _, e := range events.LastHour() {
+				texts := len(e.Path) + len(e.Who) + len(e.Before)
+				if int(unsafe.Sizeof(e))+texts > eventBytes || !utf8.ValidString(e.Path+e.Who+e.Before) {
+					t.Fatalf("%d bytes: %+v", int(unsafe.Sizeof(e))+texts, e)
+				}
+				size += uintptr(texts)
+				seen++
+			}
+		}
+		if size > 70<<10 {
+			t.Errorf("%d bytes", size)
+		}
+		if seen != l.LockHistory.most+1 || len(l.CellHistory.LastHour()) != 1 {
+			t.Errorf("%d events, %d of the cell", seen, len(l.CellHistory.LastHour()))
+		}
+		if e := l.LockHistory.LastHour()[l.LockHistory.most-1]; e.More < 50 || !strings.Contains(e.Path, "…") {
+			t.Errorf("the last one: %+v", e)
+		}
+		time.Sleep(time.Hour)
+		if n := len(l.LockHistory.LastHour()) + len(l.CellHistory.LastHour()); n != 0 {
+			t.Errorf("%d events after an hour", n)
+		}
+	})
+}
+
+// What lasts is one event, from its begin to its end, also if that is more than an hour.
+func TestHistoryLasts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := New(Config{Logger: slog.New(slog.DiscardHandler)})
+		want := func(open bool, lasted time.Duration) {
+			t.Helper()
+			if all := l.CellHistory.LastHour(); len(all) != 1 || all[0].Open != open || all[0].Lasted != lasted || all[0].Who != "b" {
+				t.Errorf("%+v, want one of %v", all, lasted)
+			}
+		}
+		l.CellHistory.ended(Silent, "b")
+		for i := range 2 * 60 {
+			l.CellHistory.lasts(Event{Kind: Silent, Who: "b"}, time.Duration(i)*time.Minute+2*time.Second)
+			time.Sleep(time.Minute)
+		}
+		want(true, 2*time.Hour+2*time.Second)
+		l.CellHistory.ended(Silent, "a")
+		want(true, 2*time.Hour+2*time.Second)
+		l.CellHistory.ended(Silent, "b")
+		time.Sleep(59 * time.Minute)
+		want(false, 2*time.Hour+2*time.Second)
+		time.Sleep(time.Minute)
+		l.CellHistory.lasts(Event{Kind: Silent, Who: "b"}, 3*time.Second)
+		time.Sleep(time.Second)
+		l.CellHistory.ended(Silent, "b")
+		time.Sleep(time.Minute)
+		want(false, 4*time.Second)
+	})
+}
