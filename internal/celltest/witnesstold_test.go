@@ -82,7 +82,7 @@ func TestWitnessForgotten(t *testing.T) {
 }
 
 // A register that is away for an hour while both nodes live is worth a line on each, and nothing else happens.
-func TestStoryOfAnHourWithoutRegister(t *testing.T) {
+func TestLogOfAnHourWithoutRegister(t *testing.T) {
 	t.Parallel()
 	var logs journals
 	r := &register{takes: 5 * time.Millisecond}
@@ -104,7 +104,7 @@ func TestStoryOfAnHourWithoutRegister(t *testing.T) {
 }
 
 // Who goes on alone is told once, and that both have everything. A register that was set back is an error.
-func TestStoryOfWitness(t *testing.T) {
+func TestLogOfWitness(t *testing.T) {
 	var logs journals
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {

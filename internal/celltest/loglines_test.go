@@ -70,7 +70,7 @@ func (j *journals) tells(t *testing.T, what, id string, want ...string) {
 
 // The lines of a failover tell who was lost, who leads now, and how many may still be lost; no others come between them. They
 // are as many when the leader hands over, less its silence.
-func TestStoryOfFailover(t *testing.T) {
+func TestLogOfFailover(t *testing.T) {
 	var logs journals
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		time.Sleep(5 * time.Second)
@@ -111,7 +111,7 @@ func TestStoryOfFailover(t *testing.T) {
 }
 
 // A member that is down for an hour is worth a few lines, at the leader and nowhere else, and a cell without a majority too.
-func TestStoryOfAnHour(t *testing.T) {
+func TestLogOfAnHour(t *testing.T) {
 	t.Parallel()
 	var logs journals
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -146,7 +146,7 @@ func TestStoryOfAnHour(t *testing.T) {
 }
 
 // Whose session ran out, what it held, and who has that now.
-func TestStoryOfExpiredHolder(t *testing.T) {
+func TestLogOfExpiredHolder(t *testing.T) {
 	var logs journals
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Index(cell.Leader())
@@ -190,7 +190,7 @@ func TestStoryOfExpiredHolder(t *testing.T) {
 }
 
 // Who leads an application and is cut off tells that, who waits tells for whom, and who is back in time tells that too.
-func TestStoryOfLostLock(t *testing.T) {
+func TestLogOfLostLock(t *testing.T) {
 	var logs journals
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		cut := others(3, cell.Index(cell.Leader()))
@@ -247,7 +247,7 @@ func TestStoryOfLostLock(t *testing.T) {
 }
 
 // A disk is lost: the leader tells who is silent, that a fresh one waits and for what, who replaced it, and when all is well again.
-func TestStoryOfReplacement(t *testing.T) {
+func TestLogOfReplacement(t *testing.T) {
 	var logs journals
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		time.Sleep(5 * time.Second)
@@ -275,7 +275,7 @@ func TestStoryOfReplacement(t *testing.T) {
 }
 
 // A member that waits for the others names them at once, after 1 and 10 minutes and each hour: silence costs whoever looks an hour.
-func TestStoryOfWaiting(t *testing.T) {
+func TestLogOfWaiting(t *testing.T) {
 	var logs journals
 	synctest.Test(t, func(t *testing.T) {
 		o := chubby.Options{
@@ -303,7 +303,7 @@ func TestStoryOfWaiting(t *testing.T) {
 }
 
 // Listen has another port than Peers, so nobody finds this node. Only the node itself can know that, and it says so.
-func TestStoryOfAWrongPort(t *testing.T) {
+func TestLogOfAWrongPort(t *testing.T) {
 	for _, c := range []struct {
 		listen, advertise string
 		wrong             bool
