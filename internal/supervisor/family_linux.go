@@ -31,7 +31,7 @@ func self(cmd *exec.Cmd) {
 }
 
 // disguise takes this process out of the way of `killall chubby`, which means the holder: that one passes it on.
-func disguise() { os.WriteFile("/proc/self/comm", []byte("leash"), 0) }
+func disguise() { os.WriteFile("/proc/self/comm", []byte("guard"), 0) }
 
 // adopt makes this process the parent of those whose own parent ends, so that none gets lost.
 func adopt() { unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
@@ -47,10 +47,10 @@ func (g *guard) groupLives() bool { return false }
 // But when su and others are killed, what they leave looks like a daemon. Then counts what was seen before.
 type outside struct {
 	looked   time.Duration
-	sessions map[int]standing
+	sessions map[int]sessionState
 }
 
-type standing struct {
+type sessionState struct {
 	began  time.Duration // when somebody there was first seen to have a parent that works for the program
 	until  time.Duration // when it counts as left behind if nobody there has one by then; 0 = somebody has one
 	young  bool          // it began just before it lost them
@@ -66,7 +66,7 @@ const (
 )
 
 // judge tells what the session of a process is that has no parent any more but this one.
-func (o outside) judge(e entry, now time.Duration, p phase) standing {
+func (o outside) judge(e entry, now time.Duration, p phase) sessionState {
 	s, known := o.sessions[e.session]
 	if s.until == 0 {
 		s.until = now + settled
@@ -92,9 +92,9 @@ func (g *guard) family() (list []process) {
 // family finds the processes that come from the program among all that there are, and what is known now of other sessions. me is the
 // guard, and own its session, which is the program's.
 func (o outside) family(children map[int][]entry, me, own int, now time.Duration, p phase) (list []process, next outside) {
-	next = outside{now, make(map[int]standing)}
+	next = outside{now, make(map[int]sessionState)}
 	seen := make(map[int]bool) // a number may have changed hands while the list was read
-	take := func(first entry, of standing) {
+	take := func(first entry, of sessionState) {
 		for queue := []entry{first}; len(queue) > 0; queue = queue[1:] {
 			e := queue[0]
 			if seen[e.pid] {
@@ -116,7 +116,7 @@ func (o outside) family(children map[int][]entry, me, own int, now time.Duration
 	}
 	for _, e := range children[me] {
 		if e.session == own {
-			take(e, standing{began: now})
+			take(e, sessionState{began: now})
 		}
 	}
 	for _, e := range children[me] { // those of other sessions, who have lost their parents

@@ -66,7 +66,7 @@ func Start(o Options, allowed time.Duration) (*Program, error) {
 	l.cmd = exec.Command(o.Guard[0], append(o.Guard[1:len(o.Guard):len(o.Guard)], args...)...)
 	l.cmd.Args[0] = filepath.Base(o.Guard[0]) // its folder may be the program's, too
 	self(l.cmd)
-	l.mark = fmt.Sprintf("LEASH=%d.%d", os.Getpid(), until)
+	l.mark = fmt.Sprintf("GUARD_MARK=%d.%d", os.Getpid(), until)
 	l.cmd.Env, l.cmd.Stdin, l.cmd.Stdout, l.cmd.Stderr = o.Env, o.Stdin, o.Stdout, o.Stderr
 	l.cmd.Env = append(l.cmd.Environ(), l.mark)
 	l.cmd.WaitDelay = time.Second                           // for outputs that are no files, and that a daemon of the program keeps open

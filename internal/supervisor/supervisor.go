@@ -1,25 +1,25 @@
-// Package supervisor runs a program that must end when what allows it to run does: a lock, whose next holder may begin soon after.
+// Package supervisor runs a program that must end when a lock is lost, because the lock's next holder may start soon after.
 //
-// A process that holds a lock and has a child cannot promise that alone. It may be killed, or stopped, and then nobody ends the
-// child. So between the two stands a third, the guard, which does nothing else:
+// The process that holds the lock cannot guarantee this alone: if it is killed or stopped, nothing ends its child. So a third process, the
+// guard, runs between the two and does nothing else:
 //
 //	chubby lock ─── orders ──▶ guard ─── starts, ends ──▶ program ──▶ its children
 //
-// The holder tells the guard again and again until when the program may run. When that time comes without news, when the holder
-// says so, or when it is gone, the guard sends SIGTERM to the program and all that it has started, and SIGKILL after KillAfter.
+// The holder keeps telling the guard until when the program may run. The guard ends the program when that time passes, when the holder
+// orders it, or when the holder is gone. It sends SIGTERM to the program and all that the program has started, and SIGKILL after KillAfter.
 //
-// On Linux that is all that descends from the program, also in the sessions that su and sudo begin for their commands. Daemons are
-// excepted, which the program has left behind before: they are in a session of their own, and their parents have ended. Elsewhere it is the
-// program's group.
+// On Linux the signals reach all descendants of the program, also in the sessions that su and sudo start for their commands. They do not
+// reach daemons that the program left behind earlier: processes in their own session whose parents have ended. On other systems they reach
+// the program's process group.
 //
-//	killed or stopped              who ends the program
-//	holder                         guard
+//	killed or stopped              the program is ended by
+//	holder                         the guard
 //	guard                          the kernel (Linux), and the holder
-//	holder and guard, at once      the kernel, on Linux; children of the program may live on
-//	program                        it is ended by SIGKILL, which a stopped process obeys too
-//	all of it: a frozen machine    nobody, until it thaws
+//	holder and guard, at once      the kernel (Linux); children of the program may keep running
+//	program                        SIGKILL, which also ends a stopped process
+//	all: a frozen machine          nothing, until the machine resumes
 //
-// On Windows a job object does the work of the guard, in the kernel, and there is no SIGTERM.
+// On Windows a job object in the kernel does the guard's work, and there is no SIGTERM.
 package supervisor
 
 import (
@@ -44,14 +44,14 @@ type Options struct {
 	// Terminal leaves the program in this process's group: what is typed to end or stop one of them reaches both. Without it the
 	// program leads a group of its own.
 	Terminal bool
-	// Leave lets what the program leaves running go on when it has ended by itself. Without it the leash holds until that has ended, too.
+	// Leave lets the program's children keep running when it has ended by itself. Without it the guard stays until they have ended, too.
 	// It changes nothing on Windows.
 	Leave bool
 }
 
 // Codes that shells and env(1) give where a program has none of its own.
 const (
-	codeFailed    = 125 // the leash did not hold
+	codeFailed    = 125 // the guard failed
 	codeCannotRun = 126
 	codeNotFound  = 127
 	codeSignal    = 128 // and the signal's number
