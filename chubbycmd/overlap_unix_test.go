@@ -30,14 +30,14 @@ func TestMain(m *testing.M) {
 		os.Exit(Main(os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
 	case len(os.Args) > 1 && os.Args[1] == "chubby":
 		os.Exit(Main(os.Args[2:], os.Stdin, os.Stdout, os.Stderr))
-	case len(os.Args) > 1 && os.Args[1] == "beat":
-		beat()
+	case len(os.Args) > 1 && os.Args[1] == "heartbeat":
+		heartbeat()
 	}
 	os.Exit(m.Run())
 }
 
-// beat writes to file 3 who it is, for as long as it can: it does not end when told.
-func beat() {
+// heartbeat writes to file 3 who it is, for as long as it can: it does not end when told.
+func heartbeat() {
 	signal.Ignore(syscall.SIGTERM)
 	out := os.NewFile(3, "out")
 	line := []byte(fmt.Sprintln(os.Getenv("CHUBBY_GENERATION"), os.Getpid(), os.Getppid()))
@@ -141,7 +141,7 @@ func (h *holder) begin(path string, out *os.File) bool {
 	if h.over {
 		return false
 	}
-	h.cmd = exec.Command(os.Args[0], "chubby", "lock", path, "--addrs", h.line.addr, "--lease", "3s", "--kill-after", "1s", "--timeout", "1m", "--", os.Args[0], "beat")
+	h.cmd = exec.Command(os.Args[0], "chubby", "lock", path, "--addrs", h.line.addr, "--lease", "3s", "--kill-after", "1s", "--timeout", "1m", "--", os.Args[0], "heartbeat")
 	h.cmd.ExtraFiles = []*os.File{out}
 	h.cmd.Stderr = h.said
 	if err := h.cmd.Start(); err != nil {

@@ -34,7 +34,7 @@ func runInNetwork(ctx context.Context, args []string, out io.Writer) error {
 		return err
 	}
 	cmd := exec.CommandContext(ctx, self, append([]string{routerArgument}, args...)...)
-	// Killed with this process; see leash.
+	// Killed with this process; see dieWithParent.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var said strings.Builder

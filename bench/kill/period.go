@@ -24,7 +24,7 @@ type period struct {
 }
 
 const (
-	periodPath = "/tenure"
+	periodPath = "/period"
 	periodMost = 300 * time.Millisecond
 	periodLook = 5 * time.Millisecond // between two looks at whether the lock is still held
 )

@@ -59,7 +59,7 @@ func start(cfg nodeConfig, logFile string, in *network, ended func(error)) (*pro
 	dieWithParent(p.cmd)
 	started := make(chan error)
 	p.wg.Go(func() {
-		// The leash is tied to the thread that starts the process, and pulled when that ends.
+		// The kernel kills the process when the thread that started it ends.
 		runtime.LockOSThread()
 		var err error
 		if in == nil {

@@ -319,7 +319,7 @@ func (p *pod) volume(ctx context.Context, name string) (string, error) {
 	return "", errors.New("missing")
 }
 
-// start starts the pod's program. What it writes goes into a file, and what it says of its leadership to the reigns.
+// start starts the pod's program. What it writes goes into a file, and what it says of its leadership to kubelet.periods.
 func (p *pod) start(restarts int) (cmd *exec.Cmd, exited chan struct{}, err error) {
 	c, name := p.object.Spec.Containers[0], p.object.Metadata.Name
 	words := append([]string{p.kubelet.entry}, c.Args...)

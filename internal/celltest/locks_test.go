@@ -130,7 +130,7 @@ func TestLockInfoTells(t *testing.T) {
 func TestLocksOfOthers(t *testing.T) {
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx := within(t, 10*time.Minute)
-		n, guest := cell.Leader(), cell.Dial()
+		n, user := cell.Leader(), cell.Dial()
 		h, err := n.OpenHandle(ctx, "/", chubby.HandleOptions{ChangeACL: true})
 		if err != nil {
 			t.Fatal(err)
@@ -152,10 +152,10 @@ func TestLocksOfOthers(t *testing.T) {
 		if got := locksOf(t, n.Client, "/"); len(got) != 4 {
 			t.Errorf("a node is told of %q", got)
 		}
-		if got := locksOf(t, guest, "/"); !slices.Equal(got, []string{"/a", "/z"}) {
+		if got := locksOf(t, user, "/"); !slices.Equal(got, []string{"/a", "/z"}) {
 			t.Errorf("a client is told of %q", got)
 		}
-		if _, err := guest.LockInfo(ctx, "/secret/b"); !errors.Is(err, chubby.ErrPermission) {
+		if _, err := user.LockInfo(ctx, "/secret/b"); !errors.Is(err, chubby.ErrPermission) {
 			t.Errorf("LockInfo of what it may not read: %v", err)
 		}
 	})

@@ -112,6 +112,6 @@ func TestGocronElector(t *testing.T) {
 			}
 			t.Cleanup(func() { e.Close() })
 			return gocron.WithDistributedElector(e)
-		}), 1) // the next leader's scheduler has its own beat
+		}), 1) // the next leader's scheduler has its own timing
 	})
 }

@@ -25,7 +25,7 @@ func expects(disk string, change func(*leadership.FoundAnswer)) Heard {
 	})
 }
 
-func holding(l storage.Founding) func(*leadership.FoundAnswer) {
+func saved(l storage.Founding) func(*leadership.FoundAnswer) {
 	return func(a *leadership.FoundAnswer) { a.Holds = &l }
 }
 
@@ -41,7 +41,7 @@ func runningBy(l storage.Founding) func(*leadership.FoundAnswer) {
 func TestGather(t *testing.T) {
 	abc, abd := byList("a.x", "b.x", "c.x"), byList("a.x", "b.x", "d.x")
 	a, b, c := expects("a.x", nil), expects("b.x", nil), expects("c.x", nil)
-	holds, bound := Seeker{List: abc}, Seeker{List: abc, Bound: true}
+	listed, bound := Seeker{List: abc}, Seeker{List: abc, Bound: true}
 	for _, test := range []struct {
 		name  string
 		me    Seeker
@@ -63,16 +63,16 @@ func TestGather(t *testing.T) {
 		{"one is of another cell", Seeker{}, []Heard{a, b, c, expects("d.x", func(a *leadership.FoundAnswer) { a.Cell = "other" })}, Save, "a b c"},
 		{"one only joins", Seeker{}, []Heard{a, b, c, expects("d.x", func(a *leadership.FoundAnswer) { a.JoinOnly = true })}, Save, "a b c"},
 		{"this one only joins", Seeker{JoinOnly: true}, []Heard{a, b, c}, Wait, "opened with JoinOnly"},
-		{"the founder has a list", Seeker{ID: "b"}, []Heard{expects("a.x", holding(abc)), b, c}, Save, "a b c"},
+		{"the founder has a list", Seeker{ID: "b"}, []Heard{expects("a.x", saved(abc)), b, c}, Save, "a b c"},
 		{"the founder has none yet", Seeker{ID: "b"}, []Heard{a, b, c}, Wait, "waiting for a"},
-		{"all but one hold the list", holds, []Heard{a, expects("b.x", holding(abc)), c}, Wait, "waiting for c to take the founding list"},
-		{"all hold it", holds, []Heard{a, expects("b.x", holding(abc)), expects("c.x", holding(abc))}, Bind, "a b c"},
+		{"all but one have saved the list", listed, []Heard{a, expects("b.x", saved(abc)), c}, Wait, "waiting for c to take the founding list"},
+		{"all have saved it", listed, []Heard{a, expects("b.x", saved(abc)), expects("c.x", saved(abc))}, Bind, "a b c"},
 		{"somebody is in a cell", Seeker{}, []Heard{a, b, expects("c.x", inCellOf("01"))}, Ask, ""},
 
-		{"all but one are bound", bound, []Heard{a, expects("b.x", boundTo(abc)), expects("c.x", holding(abc))}, Wait, "waits for c"},
+		{"all but one are bound", bound, []Heard{a, expects("b.x", boundTo(abc)), expects("c.x", saved(abc))}, Wait, "waits for c"},
 		{"all are bound", bound, []Heard{a, expects("b.x", boundTo(abc)), expects("c.x", boundTo(abc))}, Run, "a b c"},
 		{"raft runs at one", bound, []Heard{a, expects("b.x", runningBy(abc)), silence}, Run, "a b c"},
-		{"a cell runs, and this node holds a list", holds, []Heard{a, expects("b.x", holding(abc)), expects("d.x", runningBy(abd))}, Renew, ""},
+		{"a cell runs, and this node has saved a list", listed, []Heard{a, expects("b.x", saved(abc)), expects("d.x", runningBy(abd))}, Renew, ""},
 		{"or is bound to it, as all others are", bound, []Heard{a, expects("b.x", boundTo(abc)), expects("c.x", boundTo(abc)), expects("d.x", runningBy(abd))}, Renew, ""},
 		{"one who was bound is silent", bound, []Heard{a, expects("b.x", boundTo(abc)), silence}, Wait, "waits for c"},
 		{"and no name tells of him any more", bound, []Heard{a, expects("b.x", boundTo(abc))}, Renew, ""},

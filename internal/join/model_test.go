@@ -27,14 +27,14 @@ type world struct {
 // seat is how a node stands.
 type seat struct {
 	disk  uint8
-	holds list
+	saved list
 	does  stage
 }
 
 type stage uint8
 
 const (
-	holds stage = iota
+	saves stage = iota
 	bound
 	runs
 	joined // taken in by the cell that was founded by the list
@@ -70,12 +70,12 @@ func (s seat) answer(i int) Heard {
 		return Heard{Err: errors.New("silent")}
 	}
 	a := leadership.FoundAnswer{Cell: "c", ID: names[i], Server: server(i, s.disk), Peers: names[:], Confirms: true}
-	f := s.holds.founding()
+	f := s.saved.founding()
 	id := CellID("c", f)
 	switch {
 	case s.does >= runs:
 		a.CellID = hex.EncodeToString(id[:])
-	case s.does == holds && s.holds != list{}:
+	case s.does == saves && s.saved != list{}:
 		a.Holds = &f
 	}
 	if s.does == bound || s.does == runs {
@@ -94,7 +94,7 @@ func (w *world) judge(i int) Step {
 	if !ok {
 		s := Seeker{
 			Cell: "c", ID: names[i], Server: server(i, w.at[i].disk), Peers: map[string]string{"a": "a:1", "b": "b:1", "c": "c:1"},
-			List: w.at[i].holds.founding(), Bound: w.at[i].does == bound,
+			List: w.at[i].saved.founding(), Bound: w.at[i].does == bound,
 		}
 		round := make(map[string]Heard)
 		for j, h := range w.heard[i] {
@@ -130,19 +130,19 @@ func (w world) next(faults uint8) (all []world) {
 		me := &n.at[i]
 		switch step := w.judge(i); step.Do {
 		case Save:
-			me.holds = listOf(step.List)
+			me.saved = listOf(step.List)
 		case Bind:
-			me.holds, me.does = listOf(step.List), bound
+			me.saved, me.does = listOf(step.List), bound
 		case Run:
 			me.does = runs
-			n.count(me.holds)
+			n.count(me.saved)
 		case Renew:
 			*me = seat{disk: me.disk + 1}
 		case Ask: // the leader removes the old disk, and takes this one in
 			if id := CellID("c", w.led.founding()); w.led == (list{}) || step.Cell != hex.EncodeToString(id[:]) {
 				continue
 			}
-			me.holds, me.does = w.led, joined
+			me.saved, me.does = w.led, joined
 		case Wait:
 			continue
 		}
@@ -156,7 +156,7 @@ func (w *world) spare(i int) bool {
 	for _, s := range w.at {
 		here, left := 0, 0
 		for k, o := range w.at {
-			if o.does >= bound && o.holds == s.holds {
+			if o.does >= bound && o.saved == s.saved {
 				here++
 				if k != i {
 					left++
@@ -174,7 +174,7 @@ func (w *world) spare(i int) bool {
 func (w *world) count(l list) {
 	have := 0
 	for i, s := range w.at {
-		if s.does == runs && s.holds == l && s.disk == l[1+i] {
+		if s.does == runs && s.saved == l && s.disk == l[1+i] {
 			have++
 		}
 	}
@@ -203,10 +203,10 @@ func TestFoundingModel(t *testing.T) {
 			}
 			in := 0
 			for i, s := range w.at {
-				if s.does == bound && s.holds[1+i] != s.disk {
+				if s.does == bound && s.saved[1+i] != s.disk {
 					t.Fatalf("%s, on disk %d, founds in the name of another one: %+v", names[i], s.disk, w)
 				}
-				if s.does >= runs && s.holds == w.led {
+				if s.does >= runs && s.saved == w.led {
 					in++
 				}
 			}

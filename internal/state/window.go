@@ -2,11 +2,11 @@ package state
 
 import "slices"
 
-// window is the answers that a session has not acknowledged.
+// answerWindow is the answers that a session has not acknowledged.
 //
 // It is copied in each batch that a session has commands in, and the copies share their memory: what is written is written
 // behind all that a published copy can see. That holds as long as only one writer goes on from a copy, see session.clone.
-type window struct {
+type answerWindow struct {
 	acked   uint64   // commands below this sequence have been answered and acknowledged
 	answers []answer // to commands from acked on, by sequence
 	bytes   int      // of these answers
@@ -49,11 +49,11 @@ func (s *session) clone(b *batch) *session {
 	return &c
 }
 
-func (w *window) full() bool {
+func (w *answerWindow) full() bool {
 	return len(w.answers) >= windowMax || w.bytes >= windowBytesMax
 }
 
-func (w *window) search(seq uint64) (int, bool) {
+func (w *answerWindow) search(seq uint64) (int, bool) {
 	if n := len(w.answers); n == 0 || w.answers[n-1].seq < seq {
 		return n, false // most come in order
 	}
@@ -69,7 +69,7 @@ func (w *window) search(seq uint64) (int, bool) {
 }
 
 // acknowledge forgets the answers below seq, which only grows.
-func (w *window) acknowledge(seq uint64) {
+func (w *answerWindow) acknowledge(seq uint64) {
 	if seq <= w.acked {
 		return
 	}
@@ -86,7 +86,7 @@ func (w *window) acknowledge(seq uint64) {
 }
 
 // remember keeps a copy of the encoded answer to seq, in place of an earlier one.
-func (w *window) remember(seq uint64, result []byte) {
+func (w *answerWindow) remember(seq uint64, result []byte) {
 	if seq < w.acked {
 		return
 	}
@@ -105,12 +105,12 @@ func (w *window) remember(seq uint64, result []byte) {
 }
 
 // move gives the answers an array that no reader has, with room for more.
-func (w *window) move() {
+func (w *answerWindow) move() {
 	w.answers = append(make([]answer, 0, 2*len(w.answers)+4), w.answers...)
 	w.shared, w.dead = 0, 0
 }
 
-func (w *window) keep(result []byte) []byte {
+func (w *answerWindow) keep(result []byte) []byte {
 	if len(result) > roomBytes/4 {
 		return slices.Clone(result)
 	}

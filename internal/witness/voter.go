@@ -70,7 +70,7 @@ func (n *note) seenBy(self raft.ServerID) Seen {
 
 // Voter is the witness as one node knows it. It is safe for concurrent use.
 type Voter struct {
-	register prompt
+	register timeoutRegister
 	turn     chan struct{} // cap 1: held by who asks the register
 
 	// With turn held.
@@ -113,7 +113,7 @@ func New(r register.Register) *Voter {
 	if r == nil {
 		return nil
 	}
-	return &Voter{register: newPrompt(r), turn: make(chan struct{}, 1)}
+	return &Voter{register: withTimeout(r), turn: make(chan struct{}, 1)}
 }
 
 // View gives what is known of the register.

@@ -62,7 +62,7 @@ func (m mix) step(v view) step {
 	did := s.Judge(round, 1)
 	if did.Do == join.Ask {
 		for _, d := range v.heard {
-			if d.role != holds && d.list.cell() == did.Cell {
+			if d.role != saves && d.list.cell() == did.Cell {
 				return step{join.Ask, d.list}
 			}
 		}
@@ -77,9 +77,9 @@ func (m mix) answer(j int, d disk) join.Heard {
 	}
 	a := leadership.FoundAnswer{Cell: "test", ID: pods[j], Server: serverOf(j, d.number), Peers: pods[:3], Confirms: !m[j]}
 	switch {
-	case d.role == holds && d.list != 0:
+	case d.role == saves && d.list != 0:
 		a.Holds = d.list.founding()
-	case d.role != holds:
+	case d.role != saves:
 		if d.list.at(j) == d.number { // else it joined later
 			a.Founded = d.list.founding()
 		}
@@ -98,9 +98,9 @@ func (v view) old() step {
 		case j == v.me:
 		case d.number == 0:
 			silent = true
-		case d.role != holds && d.list.at(v.me) == v.disk.number:
+		case d.role != saves && d.list.at(v.me) == v.disk.number:
 			return step{join.Run, d.list}
-		case d.role != holds:
+		case d.role != saves:
 			return step{}
 		default:
 			all = all.with(j, d.number)

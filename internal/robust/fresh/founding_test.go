@@ -36,7 +36,7 @@ func (l list) String() string {
 type role uint8
 
 const (
-	holds   role = iota // a list, which may be none, and runs no raft
+	saves   role = iota // a list, which may be none, and runs no raft
 	bound               // will run by its list and by no other
 	runs                // raft, as a founder or a voter
 	learner             // was taken in, and has no vote yet
@@ -51,7 +51,7 @@ type disk struct {
 }
 
 func (d disk) String() string {
-	return fmt.Sprintf("%d %s %v", d.number, [...]string{"holds", "is bound to", "runs in", "learns in", "was removed from"}[d.role], d.list)
+	return fmt.Sprintf("%d %s %v", d.number, [...]string{"has saved", "is bound to", "runs in", "learns in", "was removed from"}[d.role], d.list)
 }
 
 // town is a state of that world.
@@ -90,7 +90,7 @@ func (m founding) first() town {
 func (m founding) next(s town, emit emit[town]) {
 	for i := range 3 {
 		m.fate(s, i, emit)
-		if s.up[i] && (s.disk[i].role == holds || s.disk[i].role == bound) {
+		if s.up[i] && (s.disk[i].role == saves || s.disk[i].role == bound) {
 			m.ask(s, i, emit)
 			m.act(s, i, emit)
 		}
@@ -147,7 +147,7 @@ func (s *town) bears(i int) bool {
 		for j := range 3 {
 			if v := c.voters.at(j); v != 0 {
 				all++
-				if d := s.disk[j]; d.number == v && d.role != holds && d.list == c.list {
+				if d := s.disk[j]; d.number == v && d.role != saves && d.list == c.list {
 					part++
 					if j != i {
 						left++
@@ -199,7 +199,7 @@ func (m founding) act(s town, i int, emit emit[town]) {
 	switch v := m.judge(view{i, d, s.heard[i]}); v.do {
 	case join.Save:
 		t.disk[i].list = v.list
-		emit(t, early, "$i holds a new list", i, i)
+		emit(t, early, "$i saves a new list", i, i)
 	case join.Bind:
 		t.disk[i].role, t.disk[i].list = bound, v.list
 		emit(t, early, "$i is bound to its list", i, i)
@@ -261,7 +261,7 @@ func (m founding) lead(s town, k int, emit emit[town]) {
 		if member == d.number || !s.up[i] {
 			continue
 		}
-		waits := d.role == holds && m.judge(view{i, d, s.heard[i]}) == step{join.Ask, c.list}
+		waits := d.role == saves && m.judge(view{i, d, s.heard[i]}) == step{join.Ask, c.list}
 		switch {
 		case member != 0 && waits && 2*up > all-1:
 			t.cells[k].voters = c.voters.with(i, 0)

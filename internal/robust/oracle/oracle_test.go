@@ -116,7 +116,7 @@ func TestWatches(t *testing.T) {
 		{"twice", "out of order", Watch{"b", 5, []Change{{5, "/y"}, {5, "/y"}}}, nil},
 		{"backwards", "out of order", Watch{"b", 5, []Change{{6, "/x /z"}, {5, "/y"}}}, nil},
 		{"too early", "out of order", Watch{"b", 6, []Change{{5, "/y"}}}, nil},
-		{"another story", "another one", Watch{"b", 5, []Change{{5, "/z"}}}, nil},
+		{"another history", "another one", Watch{"b", 5, []Change{{5, "/z"}}}, nil},
 		{"another path", "wrote /x", late, map[uint64]string{5: "/x"}},
 		{"half of a transaction", "another one", Watch{"b", 5, []Change{{5, "/y"}, {6, "/x"}}}, nil},
 	} {

@@ -39,7 +39,7 @@ type set struct {
 	mu    sync.Mutex
 	nodes map[*pod]*chubby.Node // those that run
 	acked []string              // files whose writes were acknowledged
-	story []string
+	lines []string
 }
 
 // pod is a place for a node, with a volume.
@@ -132,7 +132,7 @@ func (s *set) note(format string, args ...any) {
 	line := fmt.Sprintf("%9.3fs ", time.Since(s.start).Seconds()) + fmt.Sprintf(format, args...)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.story = append(s.story, line)
+	s.lines = append(s.lines, line)
 }
 
 func (s *set) wrong(format string, args ...any) {

@@ -28,7 +28,7 @@ func TestPods(t *testing.T) {
 		})
 		if !ok && s != nil {
 			path := filepath.Join(*artifacts, fmt.Sprintf("chubby-pods-%d.txt", seed))
-			err := os.WriteFile(path, []byte(strings.Join(s.story, "\n")), 0o600)
+			err := os.WriteFile(path, []byte(strings.Join(s.lines, "\n")), 0o600)
 			t.Errorf("what happened is in %s (%v)\nagain: go -C internal/robust test ./sim -run 'TestPods$' -cells 1 -seed %d", path, err, seed)
 		}
 		for k, v := range s.tally {

@@ -8,12 +8,12 @@ import (
 	"github.com/chubbygo/chubby/internal/register"
 )
 
-// prompt is a register whose calls end when their ctx does, whatever the user's code is at. The leader's term, raft and Close wait for who
-// asks the register, and would stand still with it otherwise.
+// timeoutRegister is a register whose calls return when their ctx ends, even if the user's code does not. Otherwise the leader's term,
+// raft and Close would hang with the register.
 //
 // A call that goes on is left alone: nobody waits for it, and what it brings counts as a write without an answer. There are no more than
 // callsMost.
-type prompt struct {
+type timeoutRegister struct {
 	register.Register
 	places chan struct{} // holds an element for each call that runs
 }
@@ -25,9 +25,11 @@ const (
 
 var errHangs = errors.New("the register does not return when its context ends; correct its Load and Swap")
 
-func newPrompt(r register.Register) prompt { return prompt{r, make(chan struct{}, callsMost)} }
+func withTimeout(r register.Register) timeoutRegister {
+	return timeoutRegister{r, make(chan struct{}, callsMost)}
+}
 
-func (p prompt) Load(ctx context.Context) ([]byte, string, error) {
+func (p timeoutRegister) Load(ctx context.Context) ([]byte, string, error) {
 	type loaded struct {
 		value   []byte
 		version string
@@ -43,7 +45,7 @@ func (p prompt) Load(ctx context.Context) ([]byte, string, error) {
 	return l.value, l.version, err
 }
 
-func (p prompt) Swap(ctx context.Context, version string, value []byte) error {
+func (p timeoutRegister) Swap(ctx context.Context, version string, value []byte) error {
 	failed, err := call(ctx, p, func() error { return p.Register.Swap(ctx, version, value) })
 	if err == nil {
 		err = failed
@@ -52,7 +54,7 @@ func (p prompt) Swap(ctx context.Context, version string, value []byte) error {
 }
 
 // call gives what f returns, or an error soon after ctx has ended.
-func call[T any](ctx context.Context, p prompt, f func() T) (got T, err error) {
+func call[T any](ctx context.Context, p timeoutRegister, f func() T) (got T, err error) {
 	select {
 	case p.places <- struct{}{}:
 	case <-ctx.Done():

@@ -20,16 +20,16 @@ import (
 // Inherits returns nil if the node self has everything that the witness of its cell acknowledged, or if that had no part in the cell. c is
 // the cell's configuration as that node has it. Without a register nobody can tell.
 func Inherits(ctx context.Context, r register.Register, self raft.ServerID, c raft.Configuration) error {
-	_, _, err := will(ctx, r, self, c)
+	_, _, err := lastNote(ctx, r, self, c)
 	return err
 }
 
 // Inherit is Inherits, and then gives the register up for the old cell, whose other node cannot go on by it any more. The new cell takes
-// it. If the node then does not become the heir, and both nodes of the old cell run, they make a new witness of the register.
+// it. If the node then does not start the new cell, and both nodes of the old cell run, they make a new witness of the register.
 //
 // With lose the node inherits whatever it lacks, and whether the register answers or not.
 func Inherit(ctx context.Context, r register.Register, self raft.ServerID, c raft.Configuration, lose bool) error {
-	n, version, err := will(ctx, r, self, c)
+	n, version, err := lastNote(ctx, r, self, c)
 	switch {
 	case err != nil && !lose:
 		return err
@@ -51,8 +51,8 @@ func Inherit(ctx context.Context, r register.Register, self raft.ServerID, c raf
 	return nil
 }
 
-// will gives what stands in the register, nothing if that is not about this cell.
-func will(ctx context.Context, r register.Register, self raft.ServerID, c raft.Configuration) (n note, version string, err error) {
+// lastNote gives what stands in the register, nothing if that is not about this cell.
+func lastNote(ctx context.Context, r register.Register, self raft.ServerID, c raft.Configuration) (n note, version string, err error) {
 	third, others := In(c, self)
 	switch {
 	case len(others) != 1, r == nil && third == "": // it had no vote, or was not needed
@@ -68,16 +68,16 @@ func will(ctx context.Context, r register.Register, self raft.ServerID, c raft.C
 	case !known && third == "":
 		return note{}, "", nil // it may have got its vote when this node was away already; if not, there is none to ask
 	case err != nil:
-		return note{}, "", fmt.Errorf("%w, because the register does not answer: %w", errNoWill, err)
+		return note{}, "", fmt.Errorf("%w, because the register does not answer: %w", errNewestUnknown, err)
 	case !known:
-		return note{}, "", fmt.Errorf("%w, because the register has nothing about this cell", errNoWill)
+		return note{}, "", fmt.Errorf("%w, because the register has nothing about this cell", errNewestUnknown)
 	case !slices.Contains(n.Holders, self):
 		return n, version, fmt.Errorf("%w: %s alone has the newest writes, since %s", fault.ErrConflict, nodeID(n.Holders[0]), n.Since.UTC().Format(time.DateTime+" UTC"))
 	}
 	return n, version, nil
 }
 
-var errNoWill = fmt.Errorf("%w: nobody can tell whether this node has the newest writes", fault.ErrConflict)
+var errNewestUnknown = fmt.Errorf("%w: nobody can tell whether this node has the newest writes", fault.ErrConflict)
 
 // of reports whether the note is about the cell with this configuration. Names of servers are random, and never used twice.
 func (n *note) of(c raft.Configuration) bool {

@@ -15,12 +15,12 @@ import (
 
 // A name service that takes its time keeps nobody waiting for longer than he wants, and is asked one thing at a time. Addresses count for
 // some seconds after the last answer that had them, and are remembered for longer.
-func TestGuide(t *testing.T) {
+func TestResolver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
 		takes := 10 * time.Second
 		answer, fails := []string{"a:1", "b:1"}, error(nil)
-		g := &guide{names: []string{"all:1"}, memory: 30 * time.Second, life: life.New(slog.New(slog.DiscardHandler), func() {})}
+		g := &resolver{names: []string{"all:1"}, memory: 30 * time.Second, life: life.New(slog.New(slog.DiscardHandler), func() {})}
 		g.resolve = func(context.Context, string) ([]string, error) {
 			asked.Add(1)
 			time.Sleep(takes)

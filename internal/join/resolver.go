@@ -22,8 +22,8 @@ import (
 // toldFor is for how long a node that looks for its cell goes by an address after the last answer that had it.
 const toldFor = IntervalMax
 
-// guide knows what the names in Join stand for.
-type guide struct {
+// resolver knows what the names in Join stand for.
+type resolver struct {
 	names   []string
 	memory  time.Duration // for so long addresses are kept after the last answer that had them; at least toldFor
 	life    *life.Group
@@ -40,7 +40,7 @@ type guide struct {
 }
 
 // look asks anew, and waits for the answer, but not longer than most.
-func (g *guide) look(most time.Duration) {
+func (g *resolver) look(most time.Duration) {
 	g.mu.Lock()
 	asks := g.mu.asks
 	if asks == nil {
@@ -62,7 +62,7 @@ func (g *guide) look(most time.Duration) {
 }
 
 // ask looks all names up, beside each other.
-func (g *guide) ask() {
+func (g *resolver) ask() {
 	type answer struct {
 		name  string
 		addrs []string
@@ -105,7 +105,7 @@ func (g *guide) ask() {
 }
 
 // known gives the addresses that count now, and the names for which there are none.
-func (g *guide) known() []string {
+func (g *resolver) known() []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.mu.answered.IsZero() {
@@ -123,14 +123,14 @@ func (g *guide) known() []string {
 
 // lately gives all addresses that were named within memory. It reports false if a name lacked its answer in that time: then others may
 // have been named as well.
-func (g *guide) lately() (addrs []string, all bool) {
+func (g *resolver) lately() (addrs []string, all bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return slices.Sorted(maps.Keys(g.mu.told)), time.Since(g.mu.failed) > g.memory
 }
 
 // lacks tells why nobody can be asked at addr: it is a name for which the name service has no answer.
-func (g *guide) lacks(addr string) error {
+func (g *resolver) lacks(addr string) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.mu.answered.IsZero() && slices.Contains(g.names, addr) {
