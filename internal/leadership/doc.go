@@ -1,18 +1,17 @@
-// Package leadership is what the leader of a cell does in its term, and nobody else may: it proves that it still leads, says which
-// commands may enter the log, counts the leases of sessions and of what clients cache, and changes the members.
+// Package leadership does the work that only the cell leader (the Raft leader) may do. It confirms that it still leads, admits commands to
+// the log, counts the leases of sessions and of client caches, and changes the members.
 //
-//	term              one term, from its barrier to its end, and who does what in it
-//	confirm           the proof that this node leads, on which everything else rests
-//	admit, caches     which commands may be proposed now, by the cell's limits and by what clients cache
-//	leases            when sessions, lock-delays and holdings end
-//	changes, handover, repair  members that come, go and get a vote, and who leads next
-//	raise, audit      the feature level, and whether all members have the same state
+//	term                       one term, from its barrier to its end, and its goroutines
+//	confirm, readlease         the quorum check of a ReadIndex, on which everything else depends; reads without it
+//	admit, caches              which commands may be proposed now, given the cell's limits and the clients' caches
+//	leases, ttl                when sessions, lock-delays, grants with a MaxHold and files with a TTL end
+//	changes, replace, repair   adding, promoting, removing and replacing members
+//	handover, raise, audit     transfer of leadership; the feature level (cluster version); comparing the members' states
 //
-// A [Term] owns its goroutines, its clocks and all that it remembers; they end with it, and the next one begins with the
-// state alone. So there is nothing that a former term could leave behind but commands in the log, and those that depend on
-// the term name it and are void in another.
+// A [Term] owns its goroutines, clocks and data. They end with the term, and the next term starts from the replicated state alone. So an
+// old term can leave behind only commands in the log. A command that depends on its term names the term, and has no effect in another.
 //
-// What crosses the border: [Node] is what a term works with, most of it the node's [Log]. A command on its way into the log
-// passes an [Entry] of the term, which lets it go, has it wait, or refuses it; a [Admission] is all that the command keeps of that.
-// Package member asks the term in the place of the node's callers and of other members, and decides which term that is.
+// [Node] is what a term needs of its node, above all the [Log]. On its way into the log a command passes an [Entry], which admits, delays
+// or refuses it. The command keeps only an [Admission]. Package member chooses the current term, and calls it for local callers and other
+// members.
 package leadership

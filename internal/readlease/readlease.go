@@ -1,5 +1,5 @@
-// Package readlease lets a voter promise the cell leader, for a moment, not to help anybody else to become that. Under such
-// promises of a majority the leader answers reads from its memory, and lets other members do the same.
+// Package readlease implements read leases. A voter promises the cell leader to help elect no other leader for a short time. While a
+// majority has promised, the leader answers reads from memory, and lets other members do the same.
 package readlease
 
 import (
