@@ -1,5 +1,5 @@
-// Package index holds maps of strings that many goroutines may use at once. The state machine puts one in front of its
-// tree, as a hint for point reads: see state.State.Indexed.
+// Package index has maps with string keys that are safe for concurrent use. The state machine puts one in front of its
+// tree, as a hint for reads of one path: see state.State.Indexed.
 package index
 
 import (

@@ -2,17 +2,8 @@ package state
 
 import "github.com/chubbygo/chubby/internal/index"
 
-// The index in front of the tree. It holds the record of each path as it is in the newest state, or in one that is about
-// to be published, and every state since the one that Indexed returned shares it. So it is a hint, and right by three
-// rules:
-//
-//   - Publish writes it before anybody can have the new state. Hence what a state's reader finds there is at least as new
-//     as that state: either the state's own record, or one that a later command made.
-//   - A reader has its state first, and the index through it. Were it the other way round, what it found might be older
-//     than its state.
-//   - A record above the state's revision is of a later command, and one that is missing may have been deleted by one:
-//     then the state's own tree tells. Every change of an entry takes the revision of its command, so a record at or below
-//     the state's revision has not changed since that state.
+// The index in front of the tree has the record of each path as it is in the newest state, or in one that is about to be
+// published. Every state since the one that Indexed returned shares it. internal/index/argument.go says why reads through it are right.
 
 // Indexed returns s with an index of this kind in front of its tree, nil index for index.None. It reads all of s. One
 // Machine at a time may go on from what it returns.
