@@ -1,49 +1,51 @@
-// Package witness lets a register vote in the place of a third machine: a small value somewhere that can be compared and replaced, such
-// as an object, a ConfigMap or a row. It has the rules by which nodes act, and asks the register.
+// Package witness lets a register vote in place of a third machine. A register is a small value with compare-and-swap, such as an object in
+// a store, a ConfigMap or a database row. The package has the rules that the two nodes follow, and makes the calls to the register.
 //
 // # The protocol
 //
-// To raft the witness is a voter like others. Its log is not kept but named: the register has a term and the holders, which are the nodes
-// that have every entry that the witness has acknowledged. Usually both are holders. A node that is to go on alone writes that into the
-// register first. From then on the witness has what that node has, and votes for nobody else.
+// To raft the witness is an ordinary voter, but it stores no log. The register has a term and the holders: the nodes that have every entry
+// that the witness has acknowledged. Usually both nodes are holders. Before a node continues alone, it writes this into the register. From
+// then on the witness acknowledges what that node has, and votes for no other.
 //
-//	step                           allowed if                                        written     from then on
-//	X wants the vote of term T     X is a holder, and the register's term is lower   T, {X}      it has voted for X
-//	X leads T, Y is silent         the register's term is not higher                 T, {X}      it acknowledges what X has
-//	X leads T, Y is back           Y has an entry of T, and all that it              T, {X, Y}   it acknowledges what Y has
-//	                               acknowledged while X was alone
+//	step                           allowed if                                        written     from then on the witness
+//	X wants the vote of term T     X is a holder, and the register's term is lower   T, {X}      has voted for X
+//	                               (or the register already says T, {X})
+//	X leads T, Y is silent         the register's term is not higher                 T, {X}      acknowledges what X has
+//	X leads T, Y is back           the same, and Y has an entry of T and all that    T, {X, Y}   acknowledges what Y has
+//	                               the witness acknowledged while X was alone
 //
-// [Seen], [Progress] and [Grant] are these rules, and internal/robust/witness searches all that can happen under them.
+// [Seen], [Progress] and [Grant] implement these rules, and internal/robust/witness checks them with an exhaustive search.
 //
 // # Why it is safe
 //
-// Raft's proof asks of a voter that it votes once a term, for nobody who lacks what it has acknowledged, and that it keeps what it has
-// acknowledged.
+// Raft's proof needs a voter to vote for one node per term, to keep what it has acknowledged, and to vote for no node that lacks any of
+// that.
 //
-//   - It votes once a term. A vote is a Swap that names one holder and a term above all before it. Two nodes that try at the same time
-//     write against the same version, and one of them fails.
-//   - Who gets the vote has what was acknowledged, because it is a holder. Unless X is alone, the witness acknowledges an entry to X when
-//     Y has it: then both have it, and whichever is a holder does. Raft could commit it without the witness, by X and Y, so this changes
-//     nothing but how long raft waits for an answer. While X is alone the witness acknowledges whatever X has.
-//   - Y is made a holder again only when it has an entry of this term: then its log begins with all that X had when X was elected, and so
-//     with what was acknowledged in earlier terms. What was acknowledged to X alone in this term it must have as well. In the moment in which
-//     that is found true X stops being alone, so nothing is acknowledged after it; then it is written, whatever becomes of the write.
-//   - Nothing is concluded from reading. A node is alone when a Swap of its own, for this very term, has certainly succeeded. After an
-//     error the write may still happen, so the next thing written is against a newer version, which makes the late one fail.
+//   - The witness votes for one node per term. A new vote is a Swap that names one holder and a term above all earlier ones. If two nodes
+//     try at the same time, they write against the same version, and one of them fails.
+//   - The node that gets the vote is a holder, so it has what was acknowledged. While X is alone, the witness acknowledges whatever X has.
+//     Otherwise it acknowledges an entry to X only when Y has it, so both nodes have the entry. Raft could commit that entry with X and Y
+//     alone, so this acknowledgement changes only how long raft waits for an answer.
+//   - Y becomes a holder again only when it has an entry of this term. Then its log begins with all that X had at its election, which
+//     includes what was acknowledged in earlier terms. Y must also have what was acknowledged to X alone in this term. X checks this and
+//     stops being alone in one step, so nothing is acknowledged in between. X writes the register afterwards, and is no longer alone even
+//     if the write fails.
+//   - A node is alone only after its own Swap for this very term has certainly succeeded, and never because of a read. After an error the
+//     write may still happen later. So the node writes again, and the newer version makes the late write fail.
 //
-// A leader's disk may be a moment behind its log (internal/storage, logtail.go), so after a power cut a holder may lack an entry that the
-// witness acknowledged. Nobody was told of that entry: the leader executes nothing, and tells nobody of a commit, before its own disk has it.
+// A leader's disk may be a moment behind its log (internal/storage, logtail.go). So after a power cut a holder may lack an entry that the
+// witness acknowledged. Nobody was told of that entry: the leader neither executes an entry nor announces its commit before its own disk
+// has it.
 //
-// While X is alone nobody else can be elected: that needs the vote of X or of the witness. So X asks the register nothing then, and
-// answers the leader's confirm rounds in the witness's name.
+// While X is alone, Y cannot be elected, because Y needs the vote of X or of the witness. So X needs no answers from the register, and
+// answers the confirm rounds (the quorum checks of reads) in the witness's name.
 //
 // # What it assumes
 //
-// The register never goes back to an earlier value. If it does, both nodes may be alone, which is what the whole cell exists to prevent.
-// A node that has seen a later value notices, and uses the register no more until the cell has made a new witness of it.
+// The register never goes back to an earlier value. If it does, both nodes may continue alone: a split brain. A node that has seen a later
+// value notices this, and does not use the register until the cell has made a new witness of it.
 //
-// The witness belongs to the cell by a random name, which is its server id in raft's configuration. A register that was lost or was set
-// back is another witness, with another name, that both nodes take in while both are there. What the old one has said to a node is not the
-// new one's word: a node may have had the old one's vote for a term that is yet to come. While a value is lost nobody gets a vote by it, so
-// who is alone stays alone.
+// A witness has a random name, which is its server id in raft's configuration. A register that was lost or set back becomes a new witness
+// with a new name, and the cell adds it only while both nodes are present. Answers of the old witness do not count for the new one, because
+// a node may have the old one's vote for a term that has not begun. A lost value gives no votes, so a node that is alone stays alone.
 package witness
