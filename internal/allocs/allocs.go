@@ -1,5 +1,5 @@
-// Package allocs measures what a piece of code allocates. Fuzz tests hold decoders to it: a few bytes from a stranger must
-// not cost many.
+// Package allocs measures how much memory a piece of code allocates. Fuzz tests use it to check that a few bytes of untrusted input
+// cannot make a decoder allocate many.
 package allocs
 
 import "runtime/metrics"

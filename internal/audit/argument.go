@@ -2,37 +2,36 @@ package audit
 
 // # Comparing states
 //
-// Once a second the cell leader asks all members for their marks, proves by a confirm round that it still leads, and
-// judges (Judge, a pure function): for each index it takes the hash that a majority of the voters of the latest
-// configuration has. It tells every member what it found, and each compares by itself (Compare).
+// Once a second the cell leader asks all members for their marks, and confirms with a majority that it still leads. For
+// each index, Judge takes the hash that a majority of the voters of the latest configuration has. The leader sends the
+// result to every member, and each member compares it with its own marks (Compare). There are four cases:
 //
-//   - a majority the same hash: whoever has another stops, nonvoters too
-//   - different hashes, and none can have a majority any more: all stop
-//   - different hashes, and those who have not answered could make a majority: the leader waits for them, 10 s at most,
-//     and then all stop
-//   - one hash, of too few: nothing; the next look will tell
+//   - A majority has the same hash: every member with another hash stops, nonvoters too.
+//   - The hashes differ, and none can reach a majority any more: all stop.
+//   - The hashes differ, and the silent voters could make a majority: the leader waits for at most 10 s. If they stay
+//     silent, all stop.
+//   - There is one hash, from too few voters: nothing happens until the next check.
 //
-// A node that stops so does it with ErrCorrupt, the index, both hashes and the cure. A leader among them first hands
-// over to a voter that has what was found.
+// A node stops with ErrCorrupt, the index, both hashes and what to do. If it leads, it first hands over to a voter that has
+// the majority's hash.
 //
-// Why nobody stops wrongly: a node stops only if another node had another hash at the same index, and what is below an
-// index on two members is the same log. So a stale leader, a lost answer, a late one and a member that lags can put a
-// verdict off, but not make one. The rest is about whom to believe:
+// No node stops wrongly. A node stops only if another node had another hash at the same index, and two members have the
+// same log below an index. So a deposed leader, a lost or late answer, or a lagging member can delay a verdict but cannot
+// cause one. The remaining question is which member to believe:
 //
-//   - A node that was started again executes its log from its snapshot on, and passes the same marks again. What was
-//     wrong only in its memory is right then. What is in its snapshot is not, and neither is the hash there: it is
-//     found within a second or two.
-//   - A node that was sent a snapshot has the sender's state and the sender's hash. It forgets its own marks, which are
-//     no longer what it stands for, and from then on its voice is the sender's.
-//   - A mark that some do not remember any more is judged by those who do. Since each hash covers those before it,
-//     whoever agrees at one index agrees at all smaller ones, and what was open there is settled.
-//   - A new leader begins anew: nothing that the last one heard is needed.
-//   - A change of members counts from the moment it is in the leader's log, as everywhere in raft.
-//   - In a cell of one there is nobody to compare with. In a cell of two both stop: nobody can tell who is right.
-//   - Two of three that differ while the third is down are two faults at once, which a cell of three does not bear. It
-//     goes wrong rather than on.
-//   - A member of a release without this question answers that it does not know it, and counts as one that did not
-//     answer. Without different hashes nobody waits for it.
+//   - A restarted node executes its log from its snapshot on, and passes the same marks again. An error that was only in
+//     its memory is gone. An error in its snapshot stays, with the wrong hash there, and is found within a second or two.
+//   - A node that was sent a snapshot has the sender's state and hash. It forgets its own marks, which no longer describe
+//     its state, and from then on it sides with the sender.
+//   - If some voters have forgotten a mark, the others judge it. Each hash covers all earlier ones, so members that agree
+//     at one index agree at all smaller indexes, and open questions there are settled.
+//   - A new leader starts from nothing. It needs no answers that the last leader got.
+//   - A change of members counts as soon as it is in the leader's log, as everywhere in raft.
+//   - A cell of one has nothing to compare. In a cell of two both members stop, because either may be right.
+//   - If two of three members differ while the third is down, the cell has two faults at once and cannot tolerate them. It
+//     stops.
+//   - A member of an older release answers that it does not know the question, and counts as silent. The leader waits for
+//     it only if hashes differ.
 //
-// It costs a command 50 to 100 ns on each member (BenchmarkHash), of some 40 µs that a write takes there, and the cell
-// two small calls a second for each member.
+// The hash costs 50 to 100 ns per command on each member (BenchmarkHash), of about 40 µs for a write there. The comparison
+// costs two small calls per second and member.

@@ -1,7 +1,7 @@
-// Package credential reads what nodes and clients prove with who they are, out of the files that an operator names: the cell's
-// secret, or a certificate, its key and the authority.
+// Package credential reads the credentials of nodes and clients from the files that an operator names: the cell's secret, or a certificate
+// with its key and its certificate authority.
 //
-// Whoever reads such a file reads it here, so that all of a cell's processes make the same of it.
+// All code reads these files through this package, so that all processes of a cell interpret them in the same way.
 package credential
 
 import (

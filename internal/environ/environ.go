@@ -1,7 +1,7 @@
-// Package environ reads settings out of a program's environment.
+// Package environ reads settings from environment variables.
 //
-// It knows how people write them down for Kubernetes, systemd and shells: empty for "not set", lists over several lines, "5m" and
-// "64MiB". What it does not understand it refuses by name, because a setting that is left out in silence is found out at night.
+// It accepts the forms that are usual with Kubernetes, systemd and shells: empty for "not set", lists over several lines, "5m" and "64MiB".
+// It refuses what it does not understand and names the variable, because a silently ignored setting is noticed only in an outage.
 package environ
 
 import (

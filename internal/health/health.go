@@ -1,10 +1,10 @@
-// Package health judges a cell by what its members answer: how it is, what is wrong, and what to type about it.
+// Package health judges a cell by the answers of its members: how healthy it is, what is wrong, and which command fixes that.
 //
-// It is pure. [Judge] takes the answers and the caller's clock, and gives a [Report], which is shown by the chubby command and
-// by package chubbyhttp. Answers come from strangers: whatever they say, there is a report, and text of theirs is escaped.
+// The package is pure. [Judge] takes the answers and the caller's clock, and returns a [Report], which the chubby command and package
+// chubbyhttp show. Answers are not trusted: any answer gives a report, and its text is escaped.
 //
-// The way of an answer: survey.go finds out which cell is meant and how each member is, findings.go says what is wrong with that,
-// and page.go writes it down.
+// survey.go works out which cell is meant and the condition of each member, findings.go finds the problems, and page.go formats the
+// report.
 package health
 
 import (

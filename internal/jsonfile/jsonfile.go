@@ -1,10 +1,8 @@
-// Package jsonfile reads small configuration files as people save them: JSON, perhaps with comments and commas at the end of
-// lists, in UTF-8 or UTF-16, with or without a byte-order mark, with the lines of any system, names in any letter case, and numbers
-// in quotes.
+// Package jsonfile reads small, hand-written JSON configuration files into a struct. It accepts comments, trailing commas, UTF-8 or
+// UTF-16 with or without a byte-order mark, the line ends of any system, names in any letter case, and numbers in quotes.
 //
-// It takes a file's bytes and fills a struct. The result is that of the same file written by a machine, or an error that says
-// where the file has what cannot be meant: line and column of a syntax error, the lines of a name that is there twice, the name
-// whose value has the wrong type. It holds nothing between calls.
+// The result is the same as for the strict JSON form of the file. An error says where the problem is: the line and column of a syntax
+// error, the lines of a name that occurs twice, or the name whose value has the wrong type. The package keeps no state between calls.
 package jsonfile
 
 import (

@@ -1,4 +1,4 @@
-// Package lease keeps deadlines in order. It has no clock: the present is an argument.
+// Package lease is a priority queue of deadlines. It has no clock: the caller passes the current time.
 package lease
 
 import (

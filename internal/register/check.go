@@ -1,4 +1,4 @@
-// Package register finds out whether a store keeps the promises that a witness needs, before a cell trusts it.
+// Package register tests whether a store has the compare-and-swap that a witness needs, before a cell trusts the store.
 package register
 
 import (

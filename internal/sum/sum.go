@@ -1,12 +1,11 @@
-// Package sum computes xxhash64, with or without a seed: the checksum of the log, the store, snapshots and backups, and the
-// hash of the state that members compare.
+// Package sum computes xxhash64, with or without a seed. This is the checksum of the log, the store, snapshots and backups, and the hash of
+// the state that members compare.
 //
-// github.com/OneOfOne/xxhash does the work. It has two habits that this package keeps from the sums, which are the same on
-// every machine:
-//   - On most machines it reads words straight from memory. This gives other sums on those whose words begin with the high byte,
-//     and may fail on those that want aligned addresses. There it gets blocks that were prepared for it.
-//   - Without package unsafe (build tag safe, and some machines) its digest is wrong if the last write just fills its buffer. So
-//     [Digest] keeps what is no whole block, and the library's buffer stays empty.
+// github.com/OneOfOne/xxhash does the work. This package avoids two of its problems, so that sums are the same on every machine:
+//   - On most machines the library reads words straight from memory. That gives other sums on big-endian machines, and may fail on machines
+//     that need aligned addresses. On these machines it gets prepared blocks.
+//   - Without package unsafe (build tag safe, and some machines), its digest is wrong if the last write exactly fills its buffer. So
+//     [Digest] keeps incomplete blocks itself, and the library's buffer stays empty.
 package sum
 
 import (
