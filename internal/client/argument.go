@@ -21,9 +21,9 @@ package client
 //      and another becomes home. If it was silent to a KeepAlive, a second connection to its address is tried before that
 //      (attend), since the network may have forgotten the first.
 //
-// Cell.steer chooses the home: it keeps one that is in touch with a cell leader; if that has no answer, it asks all
-// members at once, and the first to say that it is in touch, which is the nearest, becomes home. If none is in touch,
-// calls wait at one that can be reached. A member that is behind says that it is not in touch (Node.Contact). Calls that get no
+// Cell.steer chooses the home: it keeps one that is in contact with a cell leader; if that has no answer, it asks all
+// members at once, and the first to say that it is in contact, which is the nearest, becomes home. If none is in contact,
+// calls wait at one that can be reached. A member that is behind says that it is not in contact (Node.Contact). Calls that get no
 // answer have the home looked at, once before their ctx ends if that is soon: so they know by then whether they waited for a
 // majority or for something else (Cell.explain). Watches are told with each answer, which comes early when the member falls
 // behind (Node.Current), and who waits for a grant has it looked at after each KeepAlive.
@@ -56,7 +56,7 @@ package client
 // as soon as one has failed, and a lease of a second outlives a member that froze.
 //
 // While there is no leader, a KeepAlive waits at its member instead of failing (Node.Renew); what fails is repeated at
-// intervals that grow to a twelfth of the lease; and a client whose home is not in touch looks for another at growing
+// intervals that grow to a twelfth of the lease; and a client whose home is not in contact looks for another at growing
 // intervals, not at each attempt. Without these three, a thousand clients that ask again at once kept a cell on a busy
 // machine from electing a leader for a minute, and so lost their sessions.
 //

@@ -33,7 +33,7 @@ type Cell struct {
 	clock     hook.Clock
 	owner     atomic.Pointer[Owner] // nil until a majority has answered
 	principal string                // of the Client; set before owner
-	watches   atomic.Uint64         // numbers of watches given out
+	numbers   atomic.Uint64         // the last number that was given to a watch, a list or a backup
 	learning  atomic.Bool           // a member is asked for the others
 
 	// ctx ends when the Client's own goroutines must, after halt is closed, which is when calls must.
@@ -49,9 +49,9 @@ type Cell struct {
 		links     []*memberLink      // never changed in place
 		cell      cellIdentity       // the one that the Client belongs to
 		home      *memberConn        // nil: none
-		inContact bool               // home was in touch with a cell leader when it was last asked
+		inContact bool               // home was in contact with a cell leader when it was last asked
 		silent    bool               // home gave no answer when it was last asked
-		apart     time.Time          // when touched or silent changed, or when there was a member again
+		apart     time.Time          // when inContact or silent changed, or when there was a member again
 		quorate   time.Time          // when a member was last asked that said so; there was a majority shortly before
 		cutOff    time.Time          // when there was no member at all last
 		dials     int                // attempts to connect that are under way
@@ -67,14 +67,14 @@ type Cell struct {
 var _ cell.Cell = (*Cell)(nil)
 
 const (
-	contactTime   = time.Second           // for an answer whether a member is in touch
+	contactTime   = time.Second           // for an answer whether a member is in contact
 	glanceEvery   = 50 * time.Millisecond // between such questions for calls that are not answered yet
 	attachTime    = 20 * time.Second      // long, because a handshake would have to be made again
 	tryPauseMin   = 2 * time.Millisecond  // between attempts of one call; doubling
 	tryPauseMax   = time.Second
 	dialPauseMin  = 10 * time.Millisecond // between attempts to connect; doubling
 	dialPauseMax  = 2 * time.Second
-	steerPauseMin = 100 * time.Millisecond // between looks for a member that is in touch; doubling
+	steerPauseMin = 100 * time.Millisecond // between looks for a member that is in contact; doubling
 	steerPauseMax = 2 * time.Second
 	callsMax      = 1024 // of one lane and stream; below what a member allows, which ends calls after their answers
 )
@@ -204,10 +204,10 @@ type verdict struct {
 	err     error // nil if done, or why there is no answer
 }
 
-// patient is the verdict for a call that overload must not end: somebody has waited for long and would lose his place, or
-// something would stay with nobody.
-func (v verdict) patient() verdict {
-	if v.refused && errors.Is(v.err, fault.ErrOverloaded) {
+// patientIf keeps overload from ending a call if patient is true: the caller has waited for long and would lose its place, or a
+// lock would stay with nobody.
+func (v verdict) patientIf(patient bool) verdict {
+	if patient && v.refused && errors.Is(v.err, fault.ErrOverloaded) {
 		v.refused, v.busy = false, true
 	}
 	return v
@@ -306,6 +306,14 @@ func faultVerdict(err error, asks bool) verdict {
 	return v
 }
 
+// readVerdict judges an attempt of a call that changes nothing.
+func readVerdict(err error) verdict {
+	if err == nil {
+		return verdict{done: true}
+	}
+	return faultVerdict(err, true)
+}
+
 // answerIn gives the error that the member answered this very call with, nil if there is none. What is wrapped does not
 // count: the reason why a stream broke may be the answer to another call.
 func answerIn(err error) error {
@@ -334,11 +342,7 @@ func (r *Cell) Propose(ctx context.Context, raw []byte, urgent bool, lost <-chan
 		}
 		answer, err := c.call(ctx, kind, raw, wire.CallTime)
 		if err != nil {
-			v := faultVerdict(err, false)
-			if urgent { // what frees something has room kept for it, so a refusal for want of it will pass
-				v = v.patient()
-			}
-			return v
+			return faultVerdict(err, false).patientIf(urgent) // room is kept for urgent commands, so this overload will pass
 		}
 		s, got, _, err := wire.ParseOutcome(answer)
 		if err != nil {
@@ -370,19 +374,14 @@ func (r *Cell) Propose(ctx context.Context, raw []byte, urgent bool, lost <-chan
 var errNoAnswerYet = errors.New("the cell has not answered yet")
 
 func (r *Cell) Establish(ctx context.Context, c *command.Command) (e cell.Established, err error) {
-	ask := wire.AppendOpening(nil, &wire.Opening{Name: c.Name, Lease: c.Lease, Grace: c.Grace, Caching: c.Caching})
+	payload := wire.AppendOpening(nil, &wire.Opening{Name: c.Name, Lease: c.Lease, Grace: c.Grace, Caching: c.Caching})
 	err = r.try(ctx, nil, r.opts.MaxRetries, func(m *memberConn, _ bool) verdict {
 		// Each attempt asks for a session of its own, whose lease begins to count here. One that was opened although its
 		// answer got lost ends by itself.
 		sent := r.clock.Boot()
-		b, err := m.call(ctx, wire.KindEstablish, ask, wire.EstablishTime+wire.CallTime)
+		o, err := ask(ctx, m, wire.KindEstablish, payload, wire.EstablishTime+wire.CallTime, wire.ParseOpened)
 		if err != nil {
 			return faultVerdict(err, false)
-		}
-		o, err := wire.ParseOpened(b)
-		if err != nil {
-			m.stream.Fail(err)
-			return verdict{offered: true, err: err}
 		}
 		if !r.has(m) { // and its sessions have ended
 			return verdict{offered: true, err: errLeft}
@@ -393,27 +392,6 @@ func (r *Cell) Establish(ctx context.Context, c *command.Command) (e cell.Establ
 	return e, err
 }
 
-// ask makes attempts of a call that changes nothing. It gives the answer with the member, and when that was asked. patient
-// tells that overload must not end the call.
-func (r *Cell) ask(ctx context.Context, k wire.Kind, payload []byte, patient bool, parse func(m *memberConn, sent time.Duration, b []byte) error) error {
-	return r.try(ctx, nil, r.opts.MaxRetries, func(m *memberConn, _ bool) verdict {
-		sent := r.clock.Boot()
-		b, err := m.call(ctx, k, payload, wire.CallTime)
-		if err != nil {
-			v := faultVerdict(err, true)
-			if patient {
-				v = v.patient()
-			}
-			return v
-		}
-		if err := parse(m, sent, b); err != nil {
-			m.stream.Fail(err)
-			return verdict{err: err}
-		}
-		return verdict{done: true}
-	})
-}
-
 func (r *Cell) Query(ctx context.Context, q wire.Query) (a wire.Answer, err error) {
 	if s := q.Sequencer; s != (fence.Sequencer{}) && (s.Mode != fence.Exclusive && s.Mode != fence.Shared || len(s.Path) > rule.PathMax || len(s.Cell) > rule.NameMax) {
 		q.Sequencer = fence.Sequencer{Mode: fence.Exclusive} // there is no such lock; and nothing holds this one either
@@ -421,33 +399,26 @@ func (r *Cell) Query(ctx context.Context, q wire.Query) (a wire.Answer, err erro
 	if q.Kind == wire.QueryList {
 		return r.list(ctx, q)
 	}
-	err = r.ask(ctx, wire.KindQuery, wire.AppendQuery(nil, &q), q.Kind == wire.QueryGrant, func(_ *memberConn, _ time.Duration, b []byte) (err error) {
-		a, err = wire.ParseAnswer(b)
-		return err
+	payload := wire.AppendQuery(nil, &q)
+	err = r.try(ctx, nil, r.opts.MaxRetries, func(m *memberConn, _ bool) verdict {
+		a, err = ask(ctx, m, wire.KindQuery, payload, wire.CallTime, wire.ParseAnswer)
+		return readVerdict(err).patientIf(q.Kind == wire.QueryGrant)
 	})
 	return a, err
 }
 
 func (r *Cell) Peek(ctx context.Context, q wire.Query, seen uint64) (a wire.Answer, age time.Duration, err error) {
-	ask := wire.AppendPeek(nil, &wire.Peek{Seen: seen, Query: q})
+	payload := wire.AppendPeek(nil, &wire.Peek{Seen: seen, Query: q})
 	asked := make(map[*memberConn]bool)
 	err = r.try(ctx, nil, r.opts.MaxRetries, func(m *memberConn, _ bool) verdict {
 		sent := r.clock.Boot()
-		b, err := m.call(ctx, wire.KindPeek, ask, wire.CallTime)
+		p, err := ask(ctx, m, wire.KindPeek, payload, wire.CallTime, wire.ParsePeeked)
 		if err != nil {
-			v := faultVerdict(err, true)
-			if q.Kind == wire.QueryLeader { // asked by who observes, for as long as he wants
-				v = v.patient()
-			}
+			v := readVerdict(err).patientIf(q.Kind == wire.QueryLeader) // ObserveLeader asks this for as long as it runs
 			// A member that has not caught up since its start says so, and so does this call if no other is better.
 			v.done = v.done || errors.Is(err, fault.ErrNoLeader) && !errors.Is(err, context.DeadlineExceeded) && asked[m]
 			asked[m] = true
 			return v
-		}
-		p, err := wire.ParsePeeked(b)
-		if err != nil {
-			m.stream.Fail(err)
-			return verdict{err: err}
 		}
 		// The member took its age after this was sent, so it is older now by no more than has passed since.
 		a, age = p.Answer, p.Age+r.clock.Boot()-sent

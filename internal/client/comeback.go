@@ -22,7 +22,7 @@ const (
 // queue waits until it is time to dial the address. It gives the attempts of which one is enough, to which this one belongs. done is to be
 // called when it is over.
 func (l *memberLink) queue() (turns *transport.Turns, done func()) {
-	r := l.remote
+	r := l.cell
 	spread := rand.N(comeBackTime)
 	for {
 		r.mu.Lock()

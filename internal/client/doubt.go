@@ -26,7 +26,7 @@ var errReplaced = errors.New("a new connection to the address took its place")
 // attend waits until the stream to a member is over. If another one to the same address is better, it returns that.
 func (l *memberLink) attend(c *memberConn) *memberConn {
 	pause := pace.Pause{Min: anewPauseMin, Max: anewPauseMax}
-	var apart time.Time // since when the member has said that it is not in touch with the cell
+	var apart time.Time // since when the member has said that it is not in contact with the cell
 	for {
 		select {
 		case <-c.stream.Life().Done():
@@ -37,14 +37,14 @@ func (l *memberLink) attend(c *memberConn) *memberConn {
 			l.accompany()
 			continue
 		}
-		patience := l.remote.patience()
+		patience := l.cell.patience()
 		b, err := c.call(c.stream.Life(), wire.KindContact, nil, patience)
 		t, parseErr := wire.ParseContact(b)
 		switch {
 		case c.stream.Life().Err() != nil:
 			return nil
 		case err != nil && answerIn(err) == nil: // silent
-		case err != nil || parseErr != nil || t.InContact || !l.remote.alone():
+		case err != nil || parseErr != nil || t.InContact || !l.cell.alone():
 			apart = time.Time{}
 			pause.Reset()
 			continue
@@ -75,7 +75,7 @@ func (l *memberLink) attend(c *memberConn) *memberConn {
 
 // accompany opens a second stream to the address, for KeepAlives alone, unless there is one.
 func (l *memberLink) accompany() {
-	r := l.remote
+	r := l.cell
 	r.mu.Lock()
 	has := l.side != nil && l.side.stream.Life().Err() == nil
 	r.mu.Unlock()

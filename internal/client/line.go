@@ -55,37 +55,29 @@ func (r *Cell) leader(ctx context.Context, conns []*memberConn) *memberConn {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type outcome struct {
-		conn   *memberConn // nil: it is in touch with nobody
-		leader string
+		conn *memberConn
+		wire.Contact
 	}
 	found := make(chan outcome, len(conns))
-	asked := 0
 	reached := make(map[string]bool)
 	for _, c := range conns {
 		reached[string(c.stream.Other().Server)] = true
 	}
 	for _, c := range conns {
 		if !r.Spawn(func() {
-			b, err := c.call(ctx, wire.KindContact, nil, contactTime)
-			if err == nil {
-				if t, err := wire.ParseContact(b); err == nil && t.InContact {
-					found <- outcome{c, t.Leader}
-					return
-				}
-			}
-			found <- outcome{}
+			t, _ := ask(ctx, c, wire.KindContact, nil, contactTime, wire.ParseContact) // an error counts as no contact
+			found <- outcome{c, t}
 		}) {
 			return nil
 		}
-		asked++
 	}
 	var relay *memberConn
-	for range asked {
+	for range conns {
 		switch o := <-found; {
-		case o.conn == nil:
-		case o.leader == string(o.conn.stream.Other().Server):
+		case !o.InContact:
+		case o.Leader == string(o.conn.stream.Other().Server):
 			return o.conn
-		case !reached[o.leader] && o.conn.stream.Other().Level >= level.Caches:
+		case !reached[o.Leader] && o.conn.stream.Other().Level >= level.Caches:
 			relay = o.conn
 		}
 	}

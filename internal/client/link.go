@@ -20,14 +20,14 @@ import (
 
 // memberLink keeps a dialled Client's stream to one address.
 type memberLink struct {
-	remote  *Cell
+	cell    *Cell
 	addr    string
 	named   bool          // by a member of the cell, not by who dialled
 	doubted chan struct{} // cap 1: the stream gave no answer, or somebody would have to wait behind something long
 	ctx     context.Context
 	cancel  context.CancelFunc
 
-	// Guarded by remote.mu.
+	// Guarded by Cell.mu.
 	conn  *memberConn  // nil: none
 	side  *memberConn  // for KeepAlives alone, beside conn; nil: none
 	err   error        // why the last attempt failed, or why the stream broke
@@ -48,11 +48,11 @@ type memberConn struct {
 	cell     cellIdentity
 	calls    chan struct{} // a place for each call that runs
 	urgent   chan struct{} // the same for what must not wait behind those
-	part     atomic.Uint32 // how much of a directory the line carries in a moment; see partOf
-	contents atomic.Uint32 // the same of one with contents, in bytes
 	look     func()        // has the home looked at, because a call may end without an answer
 
-	// Guarded by remote.mu. A member may be home again and again on one stream, each time under a context of its own.
+	partChildren, partBytes atomic.Uint32 // how large a part the line carries in partTime; 0 = not known
+
+	// Guarded by Cell.mu. A member may be home again and again on one stream, each time under a context of its own.
 	asHome    context.Context // ends when it is home no longer, and with the stream; nil = it never was
 	leave     context.CancelFunc
 	unrenewed int // KeepAlives in a row that it failed to bring to the cell leader
@@ -60,7 +60,7 @@ type memberConn struct {
 
 // run connects, waits for the stream to break, and connects again, until the Client is closed or the cell has no member there.
 func (l *memberLink) run() {
-	r := l.remote
+	r := l.cell
 	pause := pace.Pause{Min: dialPauseMin, Max: dialPauseMax}
 	for {
 		turns, done := l.queue()
@@ -100,7 +100,7 @@ func (l *memberLink) run() {
 
 // connect opens the stream and asks the member what the Client must know. See DialClient for turns.
 func (l *memberLink) connect(turns *transport.Turns) (*memberConn, error) {
-	r := l.remote
+	r := l.cell
 	s, err := r.transport.DialClient(l.ctx, l.addr, turns, r.pushed)
 	if err != nil {
 		return nil, impostor(err)
@@ -124,7 +124,7 @@ func (l *memberLink) connect(turns *transport.Turns) (*memberConn, error) {
 	return &memberConn{link: l, addr: l.addr, since: time.Now(), stream: s, attached: a, cell: cell, calls: make(chan struct{}, callsMax), urgent: make(chan struct{}, callsMax), look: r.glance}, nil
 }
 
-// unheard is how long a member may say that it is in touch after the cell has lost its majority: the leader needs up to one
+// unheard is how long a member may say that it is in contact after the cell has lost its majority: the leader needs up to one
 // HeartbeatTimeout to notice, and then its followers up to two.
 func (c *memberConn) unheard() time.Duration { return 3 * c.attached.Heartbeat }
 
@@ -200,12 +200,24 @@ func (c *memberConn) call(ctx context.Context, k wire.Kind, payload []byte, pati
 	}
 	b, err := c.stream.CallAndLook(ctx, patience, after, look, k, payload)
 	if errors.Is(err, transport.ErrSilent) {
-		if patience >= wire.CallTime { // and not just slow to say whether it is in touch
+		if patience >= wire.CallTime { // and not just slow to say whether it is in contact
 			c.stream.Fail(err)
 		}
 		err = fmt.Errorf("%s: %w", c.addr, err)
 	}
 	return b, err
+}
+
+// ask sends one call to m and decodes the answer. If the answer cannot be decoded, the stream is closed.
+func ask[T any](ctx context.Context, m *memberConn, k wire.Kind, payload []byte, patience time.Duration, parse func([]byte) (T, error)) (v T, err error) {
+	b, err := m.call(ctx, k, payload, patience)
+	if err != nil {
+		return v, err
+	}
+	if v, err = parse(b); err != nil {
+		m.stream.Fail(err)
+	}
+	return v, err
 }
 
 // joined takes a stream that was opened.
@@ -275,7 +287,7 @@ func (r *Cell) home() (*memberConn, <-chan struct{}) {
 	return nil, r.mu.changed
 }
 
-// doubt has the home looked at: it gave no answer. One that is known not to be in touch is looked at anyway, from time to
+// doubt has the home looked at: it gave no answer. One that is known not to be in contact is looked at anyway, from time to
 // time: thousands of clients whose every attempt made them ask all members would keep a busy cell from its election.
 func (r *Cell) doubt() {
 	r.mu.Lock()
@@ -296,8 +308,8 @@ func (r *Cell) glance() {
 	}
 }
 
-// steer chooses the home: it keeps one that is in touch with a cell leader, and else takes the first of the others that
-// says so, which is the nearest. Where none is in touch, calls wait at one that can be reached.
+// steer chooses the home: it keeps one that is in contact with a cell leader, and else takes the first of the others that
+// says so, which is the nearest. Where none is in contact, calls wait at one that can be reached.
 func (r *Cell) steer() {
 	pause := pace.Pause{Min: steerPauseMin, Max: steerPauseMax}
 	for {
@@ -316,7 +328,7 @@ func (r *Cell) steer() {
 	}
 }
 
-// choose looks once. It reports whether the home is in touch, or nobody can be asked.
+// choose looks once. It reports whether the home is in contact, or nobody can be asked.
 func (r *Cell) choose() bool {
 	r.follow()
 	r.mu.Lock()
@@ -381,18 +393,17 @@ func (r *Cell) choose() bool {
 	return false
 }
 
-// inContact asks a member whether it is in touch with a cell leader, and tells whether it answered.
+// inContact asks a member whether it is in contact with a cell leader, and tells whether it answered.
 func (r *Cell) inContact(ctx context.Context, c *memberConn) (inContact, answered bool) {
 	asked := time.Now()
-	b, err := c.call(ctx, wire.KindContact, nil, contactTime)
+	t, err := ask(ctx, c, wire.KindContact, nil, contactTime, wire.ParseContact)
 	if err != nil {
 		if answered = answerIn(err) != nil; !answered && ctx.Err() == nil {
 			life.Wake(c.link.doubted)
 		}
 		return false, answered
 	}
-	t, err := wire.ParseContact(b)
-	if err != nil || !t.InContact {
+	if !t.InContact {
 		return false, true
 	}
 	r.mu.Lock()

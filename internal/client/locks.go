@@ -16,18 +16,10 @@ func (r *Cell) Locks(ctx context.Context, c *wire.LocksCall) (*wire.LocksAnswer,
 	older := false
 	err := r.try(ctx, nil, r.opts.MaxRetries, func(home *memberConn, _ bool) verdict {
 		m := r.newer(home)
-		b, err := m.call(ctx, wire.KindLocks, payload, wire.CallTime)
-		if older = errors.Is(answerIn(err), transport.ErrNoHandler); older {
-			return verdict{done: true, err: m.older()}
-		}
-		if err != nil {
-			return faultVerdict(err, true)
-		}
-		if a, err = wire.ParseLocksAnswer(b); err != nil {
-			m.stream.Fail(err)
-			return verdict{err: err}
-		}
-		return verdict{done: true}
+		var err error
+		a, err = ask(ctx, m, wire.KindLocks, payload, wire.CallTime, wire.ParseLocksAnswer)
+		older = errors.Is(answerIn(err), transport.ErrNoHandler)
+		return m.newerVerdict(err)
 	})
 	if older && !c.Below {
 		return r.oldLock(ctx, c.Path)

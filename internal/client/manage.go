@@ -26,14 +26,10 @@ func (r *Cell) Manage(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnsw
 		if q.Op == wire.MemberCheck || q.Op == wire.MemberSnapshot {
 			patience = longest
 		}
-		b, err := m.call(ctx, wire.KindManage, payload, patience)
-		if err != nil {
+		var err error
+		if a, err = ask(ctx, m, wire.KindManage, payload, patience, wire.ParseManageAnswer); err != nil {
 			said = answerIn(err)
 			return m.manageVerdict(err, asks, offered)
-		}
-		if a, err = wire.ParseManageAnswer(b); err != nil {
-			m.stream.Fail(err)
-			return verdict{offered: !asks, err: err}
 		}
 		return verdict{done: true}
 	})
@@ -88,6 +84,14 @@ func (r *Cell) newer(home *memberConn) *memberConn {
 		}
 	}
 	return home
+}
+
+// newerVerdict is readVerdict for a call that members of older releases do not know.
+func (m *memberConn) newerVerdict(err error) verdict {
+	if errors.Is(answerIn(err), transport.ErrNoHandler) {
+		return verdict{done: true, err: m.older()}
+	}
+	return readVerdict(err)
 }
 
 // older is the error for a member that does not know a call.

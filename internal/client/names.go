@@ -11,7 +11,7 @@ import (
 
 // Machines are replaced, and the list of addresses that a program was given stays. So whoever answers at one of them is asked for the
 // cell's members, and those that no address leads to get a link as well, beside the ones that were configured. What the members say is
-// believed of the Client's own cell only; see argument in allegiance.go for what the addresses are counted for.
+// believed of the Client's own cell only; see argument in whichcell.go for what the addresses are counted for.
 
 // linksMost bounds the addresses of a Client, configured and named.
 const linksMost = 32
@@ -22,7 +22,7 @@ const learnEvery = 64
 // learnPause is how long members are left alone after that.
 const learnPause = time.Second
 
-// learns reports whether members are to be asked after the last attempt in vain to connect: soon at first. Called with remote.mu
+// learns reports whether members are to be asked after the last attempt in vain to connect: soon at first. Called with Cell.mu
 // held.
 func (l *memberLink) learns() bool {
 	return !l.past && (l.fails == 8 || l.fails == 24 || l.fails > 0 && l.fails%learnEvery == 0)
@@ -56,11 +56,8 @@ func (r *Cell) inquire(c *memberConn) bool {
 
 // learn has a member name the others, and connects to those that no address leads to.
 func (r *Cell) learn(c *memberConn) {
-	b, err := c.call(r.ctx, wire.KindManage, wire.AppendManageCall(nil, &wire.MemberCall{Op: wire.MemberList}), wire.CallTime)
-	if err != nil {
-		return
-	}
-	a, err := wire.ParseManageAnswer(b)
+	list := wire.AppendManageCall(nil, &wire.MemberCall{Op: wire.MemberList})
+	a, err := ask(r.ctx, c, wire.KindManage, list, wire.CallTime, wire.ParseManageAnswer)
 	if err != nil || len(a.Servers) == 0 {
 		return
 	}
@@ -112,7 +109,7 @@ func (r *Cell) learn(c *memberConn) {
 
 // newLink makes the link to an address. Its run is not started yet.
 func (r *Cell) newLink(addr string, named bool) *memberLink {
-	l := &memberLink{remote: r, addr: addr, named: named, doubted: make(chan struct{}, 1)}
+	l := &memberLink{cell: r, addr: addr, named: named, doubted: make(chan struct{}, 1)}
 	l.ctx, l.cancel = context.WithCancel(r.ctx)
 	return l
 }

@@ -17,10 +17,10 @@ import (
 // watcher is a watch at the home of a dialled Client. All members have the same events under the same revisions, so
 // when the home is lost it goes on at another from the revision after the last one that it was told whole.
 type watcher struct {
-	remote *Cell
-	key    watch.Key
-	begun  bool   // it has been registered once
-	epoch  uint64 // of the revisions that it has seen
+	cell  *Cell
+	key   watch.Key
+	begun bool   // it has been registered once
+	epoch uint64 // of the revisions that it has seen
 
 	done   uint64        // everything up to here is in told, or was given
 	given  uint64        // everything up to here was given
@@ -40,7 +40,7 @@ type watcher struct {
 const watchPause = 20 * time.Millisecond
 
 func (r *Cell) Register(ctx context.Context, key watch.Key, from uint64) (cell.Watcher, uint64, error) {
-	w := &watcher{remote: r, key: key}
+	w := &watcher{cell: r, key: key}
 	now, err := w.join(ctx, from)
 	if err != nil {
 		return nil, 0, err
@@ -51,28 +51,19 @@ func (r *Cell) Register(ctx context.Context, key watch.Key, from uint64) (cell.W
 
 // join registers the watch at the home, for revisions from the given one on; 0 means what is acknowledged after the call.
 func (w *watcher) join(ctx context.Context, from uint64) (now uint64, err error) {
-	r := w.remote
+	r := w.cell
 	call := wire.WatchCall{Path: w.key.Path, Recursive: w.key.Recursive, From: from}
 	err = r.try(ctx, nil, r.opts.MaxRetries, func(m *memberConn, _ bool) verdict {
 		if w.epoch != 0 && m.attached.Epoch != w.epoch {
 			return verdict{done: true, err: fmt.Errorf("%w: revision %d is of another epoch; read the state and watch again", fault.ErrLagged, from)}
 		}
 		// A number of its own for each attempt: what became of the last one is not known.
-		call.Number = r.watches.Add(1)
+		call.Number = r.numbers.Add(1)
 		asHome := r.asHome(m)
-		b, err := m.call(ctx, wire.KindWatch, wire.AppendWatchCall(nil, &call), wire.CallTime)
+		told, err := ask(ctx, m, wire.KindWatch, wire.AppendWatchCall(nil, &call), wire.CallTime, wire.ParseWatched)
 		if err != nil {
-			m.forgetWatch(call.Number)
-			v := faultVerdict(err, true)
-			if w.begun { // somebody loops over it
-				v = v.patient()
-			}
-			return v
-		}
-		told, err := wire.ParseWatched(b)
-		if err != nil {
-			m.stream.Fail(err)
-			return verdict{err: err}
+			m.end(call.Number)
+			return readVerdict(err).patientIf(w.begun) // somebody loops over it
 		}
 		now = told.Now
 		w.begun, w.epoch, w.done = true, m.attached.Epoch, told.Done
@@ -115,7 +106,7 @@ func (w *watcher) Next(ctx context.Context) (cell.Sight, error) {
 
 // fetch waits for more.
 func (w *watcher) fetch(ctx context.Context) error {
-	r := w.remote
+	r := w.cell
 	w.mu.Lock()
 	m, asHome, number := w.mu.conn, w.mu.asHome, w.mu.number
 	w.mu.Unlock()
@@ -126,15 +117,9 @@ func (w *watcher) fetch(ctx context.Context) error {
 	}
 	bounded, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(asHome, cancel)
-	b, err := m.call(bounded, wire.KindNext, wire.AppendNumber(nil, number), wire.WatchTime+wire.CallTime)
+	told, err := ask(bounded, m, wire.KindNext, wire.AppendNumber(nil, number), wire.WatchTime+wire.CallTime, wire.ParseWatched)
 	stop()
 	cancel()
-	var told wire.Watched
-	if err == nil {
-		if told, err = wire.ParseWatched(b); err != nil {
-			m.stream.Fail(err)
-		}
-	}
 	if err != nil {
 		if errors.Is(answerIn(err), fault.ErrLagged) {
 			return err
@@ -171,7 +156,7 @@ func (w *watcher) Rejoin(ctx context.Context) error {
 	w.told, w.epoch = nil, 0
 	now, err := w.join(ctx, 0)
 	w.given = w.done
-	(*w.remote.owner.Load()).Saw(now)
+	(*w.cell.owner.Load()).Saw(now)
 	return err
 }
 
@@ -182,11 +167,6 @@ func (w *watcher) Close() {
 	w.mu.conn = nil
 	w.mu.Unlock()
 	if m != nil {
-		m.forgetWatch(number)
+		m.end(number)
 	}
-}
-
-// forgetWatch tells a member that a watch is over. It waits for nothing: with the stream all its watches end.
-func (m *memberConn) forgetWatch(number uint64) {
-	m.stream.Notify(wire.KindEnd, func(b []byte) []byte { return wire.AppendNumber(b, number) })
 }

@@ -153,7 +153,7 @@ func (r *Cell) members() []*memberConn {
 // ours is called with mu held.
 func (r *Cell) ours(c *memberConn) bool { return r.mu.cell.epoch != 0 && c.cell.fits(r.mu.cell) }
 
-// open reports whether the address leads to a member now. Called with remote.mu held.
+// open reports whether the address leads to a member now. Called with Cell.mu held.
 func (l *memberLink) open() bool { return l.conn != nil && l.conn.stream.Life().Err() == nil }
 
 // warn logs each other cell that an address leads to, once.
@@ -213,9 +213,9 @@ func (r *Cell) has(c *memberConn) bool {
 	return r.ours(c)
 }
 
-// lack tells why no member can be asked at an address; nil if one can, or nothing is known yet. Called with remote.mu held.
+// lack tells why no member can be asked at an address; nil if one can, or nothing is known yet. Called with Cell.mu held.
 func (l *memberLink) lack() error {
-	r := l.remote
+	r := l.cell
 	switch {
 	case l.conn == nil && l.err != nil:
 		return fmt.Errorf("%s: %w", l.addr, l.err)

@@ -5,122 +5,70 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
 
 	"github.com/chubbygo/chubby/internal/epoch"
 	"github.com/chubbygo/chubby/internal/fault"
 	"github.com/chubbygo/chubby/internal/wire"
 )
 
-// A backup travels to a client in parts, as a long directory does: the client asks for the next one when it has the last, and for as
-// much as its line carries in a moment. It is written while it is read, so the member holds one part of it and the state, which
-// does not change.
+const maxBackupPart = 1 << 20 // bytes
 
-const (
-	maxBackupPart = 1 << 20         // bytes
-	maxBackups    = 2               // of one client that are under way
-	backupTime    = 2 * time.Minute // for one after which nobody asks
-)
-
-// saved is a backup that is under way.
-type saved struct {
-	at     uint64 // bytes that the client has been given
-	r      *io.PipeReader
-	halt   func() bool // withdraws what ends it with the node
-	forget *time.Timer
-}
-
-func (s *saved) end() {
-	s.halt()
-	_ = s.r.Close() // which ends its writer
-}
-
-// backup answers with the next part of one.
-func (c *conn) backup(ctx context.Context, payload []byte) ([]byte, error) {
-	call, err := wire.ParseBackupCall(payload)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", fault.ErrBadOptions, err)
-	}
+// backup answers with the first or the next part of a backup.
+func (c *conn) backup(ctx context.Context, call wire.BackupCall) ([]byte, error) {
 	if err := c.wantOperator("take backups"); err != nil {
 		return nil, err
 	}
-	s := c.takeBackup(call.Number)
-	if s == nil && call.At == 0 {
-		s, err = c.beginBackup(ctx)
+	if call.At == 0 {
+		return c.cursors.begin(ctx, backupCursors, call.Number, &backupSource{conn: c, most: call.Most})
 	}
-	switch {
-	case err != nil:
-		return nil, err
-	case s == nil:
-		return nil, fmt.Errorf("%w: there is no more of backup %d; one after which nobody asked for %v is given up", fault.ErrNotFound, call.Number, backupTime)
-	case s.at != call.At:
-		s.end()
-		return nil, fmt.Errorf("%w: %d bytes of the backup were sent, and %d have come", fault.ErrBadOptions, s.at, call.At)
-	}
-	data := make([]byte, min(call.Most, maxBackupPart))
-	n, err := io.ReadFull(s.r, data)
-	s.at += uint64(n)
-	p := wire.BackupPart{More: err == nil, Data: data[:n]}
-	switch {
-	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		s.end()
-		c.clients.BackedUp()
-	case err != nil:
-		s.end()
-		return nil, err
-	case !c.keepBackup(call.Number, s):
-		s.end()
-		return nil, fmt.Errorf("%w: %d backups of one client", fault.ErrOverloaded, maxBackups)
-	}
-	return wire.AppendBackupPart(make([]byte, 0, n+16), &p), nil
+	return c.cursors.next(ctx, backupCursors, partCall{number: call.Number, most: call.Most, at: call.At})
 }
 
-// beginBackup has the state of this moment written.
-func (c *conn) beginBackup(ctx context.Context) (*saved, error) {
+// backupSource writes a backup while the client reads it. So the member keeps only one part, and the state, which does not change.
+type backupSource struct {
+	conn *conn
+	most uint32 // bytes of the first part
+	at   uint64 // bytes that the client has been given
+	r    *io.PipeReader
+	stop func() bool // withdraws the function that closes r when the node stops
+}
+
+func (s *backupSource) first(ctx context.Context) (part []byte, more bool, err error) {
+	node := s.conn.node
 	ctx, cancel := context.WithTimeout(ctx, wire.AnswerTime)
 	defer cancel()
-	root, err := c.node.Read(ctx)
+	root, err := node.Read(ctx)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	r, w := io.Pipe()
-	life := c.node.Life()
-	if !c.node.Spawn(func() { _ = w.CloseWithError(epoch.Write(life, w, root)) }) {
-		return nil, c.node.StopCause()
+	if !node.Spawn(func() { _ = w.CloseWithError(epoch.Write(node.Life(), w, root)) }) {
+		return nil, false, node.StopCause()
 	}
-	// The node's end waits for the writer, and clients are there until then.
-	return &saved{r: r, halt: context.AfterFunc(life, func() { _ = r.CloseWithError(fault.ErrClosed) })}, nil
+	// A node that stops waits for the writer, and closes the streams of its clients only afterwards.
+	s.r, s.stop = r, context.AfterFunc(node.Life(), func() { _ = r.CloseWithError(fault.ErrClosed) })
+	return s.next(ctx, partCall{most: s.most})
 }
 
-// keepBackup reports whether there is a place for the rest of a backup.
-func (c *conn) keepBackup(number uint64, s *saved) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if _, taken := c.mu.backups[number]; taken || c.mu.left || len(c.mu.backups) >= maxBackups {
-		return false
+func (s *backupSource) next(_ context.Context, call partCall) (part []byte, more bool, err error) {
+	if s.at != call.at {
+		return nil, false, fmt.Errorf("%w: %d bytes of the backup were sent, and %d have come", fault.ErrBadOptions, s.at, call.at)
 	}
-	if c.mu.backups == nil {
-		c.mu.backups = make(map[uint64]*saved)
+	data := make([]byte, min(call.most, maxBackupPart))
+	n, err := io.ReadFull(s.r, data)
+	s.at += uint64(n)
+	switch more = err == nil; {
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+		s.conn.clients.BackedUp()
+	case err != nil:
+		return nil, false, err
 	}
-	c.mu.backups[number] = s
-	s.forget = time.AfterFunc(backupTime, func() { c.forgetBackup(number) })
-	return true
+	return wire.AppendBackupPart(make([]byte, 0, n+16), &wire.BackupPart{More: more, Data: data[:n]}), more, nil
 }
 
-// takeBackup gives the rest of a backup to the caller, or nil.
-func (c *conn) takeBackup(number uint64) *saved {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	s := c.mu.backups[number]
-	if s != nil {
-		s.forget.Stop()
-		delete(c.mu.backups, number)
-	}
-	return s
-}
-
-func (c *conn) forgetBackup(number uint64) {
-	if s := c.takeBackup(number); s != nil {
-		s.end()
+func (s *backupSource) close() {
+	if s.r != nil {
+		s.stop()
+		_ = s.r.Close() // which ends the writer
 	}
 }

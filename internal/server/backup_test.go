@@ -73,7 +73,7 @@ func TestBackupParts(t *testing.T) {
 		if _, err := v.save(t, 2, 1000, 1000); !errors.Is(err, fault.ErrNotFound) {
 			t.Errorf("a backup that was given up: %v", err)
 		}
-		for number := uint64(3); number < 3+maxBackups; number++ {
+		for number := uint64(3); number < 3+uint64(backupCursors.most); number++ {
 			if _, err := v.save(t, number, 0, 1000); err != nil {
 				t.Fatal(err)
 			}
@@ -81,7 +81,7 @@ func TestBackupParts(t *testing.T) {
 		if _, err := v.save(t, 9, 0, 1000); !errors.Is(err, fault.ErrOverloaded) {
 			t.Errorf("one backup more than there may be: %v", err)
 		}
-		time.Sleep(backupTime + time.Second)
+		time.Sleep(backupCursors.idle + time.Second)
 		if _, err := v.save(t, 3, 1000, 1000); !errors.Is(err, fault.ErrNotFound) {
 			t.Errorf("a backup after which nobody asked for long: %v", err)
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/chubbygo/chubby/internal/command"
 	"github.com/chubbygo/chubby/internal/fault"
-	"github.com/chubbygo/chubby/internal/member"
 	"github.com/chubbygo/chubby/internal/rule"
 	"github.com/chubbygo/chubby/internal/state"
 	"github.com/chubbygo/chubby/internal/transport"
@@ -86,15 +84,12 @@ type conn struct {
 
 	mu struct {
 		sync.Mutex
-		attached bool                     // it has named the cell
-		watches  map[uint64]*member.Watch // by the client's numbers; nil = being registered
-		kept     map[uint64]*kept         // rests of lists, by the client's numbers
-		backups  map[uint64]*saved        // those under way, by the client's numbers
-		renewals int                      // KeepAlives that run
-		left     bool
+		attached bool // it has named the cell
+		renewals int  // KeepAlives that run
 	}
-	sessions map[uint64]struct{} // it is told of these; under guests.mu
-	telling  chan struct{}       // cap maxTellings: answers to its watches that are on their way
+	cursors  cursors         // its watches, lists and backups
+	sessions map[uint64]bool // it is told of these; under clients.mu
+	telling  chan struct{}   // cap maxTellings: answers to its watches that are on their way
 }
 
 var _ transport.ClientHandler = (*conn)(nil)
@@ -110,12 +105,10 @@ func (g *Clients) Admit(s *transport.Stream) (transport.ClientHandler, error) {
 		return nil, fmt.Errorf("%w: the first name of the certificate, %q: %w", fault.ErrPermission, principal, err)
 	}
 	c := &conn{
-		clients: g, node: g.Member, stream: s, who: who, sessions: make(map[uint64]struct{}), telling: make(chan struct{}, maxTellings),
+		clients: g, node: g.Member, stream: s, who: who, sessions: make(map[uint64]bool), telling: make(chan struct{}, maxTellings),
 		screen: screen{principal: principal, cell: g.Cell, limits: g.Limits},
 	}
 	c.level, c.operator = s.Other().Level, g.operates(s, principal)
-	c.mu.watches = make(map[uint64]*member.Watch)
-	c.mu.kept = make(map[uint64]*kept)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.mu.conns[c] = struct{}{}
@@ -123,21 +116,7 @@ func (g *Clients) Admit(s *transport.Stream) (transport.ClientHandler, error) {
 }
 
 func (c *conn) Leave() {
-	c.mu.Lock()
-	watches, lists, backups := c.mu.watches, slices.Collect(maps.Keys(c.mu.kept)), slices.Collect(maps.Keys(c.mu.backups))
-	c.mu.watches, c.mu.left = nil, true
-	c.mu.Unlock()
-	for _, number := range backups {
-		c.forgetBackup(number)
-	}
-	for _, number := range lists {
-		c.forget(number)
-	}
-	for _, w := range watches {
-		if w != nil {
-			w.Close()
-		}
-	}
+	c.cursors.endAll()
 	g := c.clients
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -151,12 +130,9 @@ func (c *conn) Leave() {
 func (g *Clients) untrack(c *conn, id uint64) {
 	delete(c.sessions, id)
 	list := g.mu.sessions[id]
-	for i, other := range list {
-		if other == c {
-			list = append(list[:i:i], list[i+1:]...)
-			g.count.Add(-1)
-			break
-		}
+	if i := slices.Index(list, c); i >= 0 {
+		list = slices.Concat(list[:i], list[i+1:])
+		g.count.Add(-1)
 	}
 	if len(list) == 0 {
 		delete(g.mu.sessions, id)
@@ -170,14 +146,9 @@ func (g *Clients) untrack(c *conn, id uint64) {
 func (c *conn) track(ids ...uint64) error {
 	g := c.clients
 	g.mu.RLock()
-	known := 0
-	for _, id := range ids {
-		if _, ok := c.sessions[id]; ok {
-			known++
-		}
-	}
+	fresh := slices.ContainsFunc(ids, func(id uint64) bool { return !c.sessions[id] })
 	g.mu.RUnlock()
-	if known == len(ids) {
+	if !fresh {
 		return nil
 	}
 	g.mu.Lock()
@@ -194,13 +165,13 @@ func (c *conn) track(ids ...uint64) error {
 		}
 	}
 	for _, id := range ids {
-		if _, ok := c.sessions[id]; ok {
+		if c.sessions[id] {
 			continue
 		}
 		if len(c.sessions) >= maxSessions {
 			return fmt.Errorf("%w: %d sessions of one client", fault.ErrOverloaded, maxSessions)
 		}
-		c.sessions[id] = struct{}{}
+		c.sessions[id] = true
 		g.mu.sessions[id] = append(g.mu.sessions[id], c)
 		g.count.Add(1)
 	}
@@ -267,7 +238,7 @@ func (g *Clients) opened(session uint64) {
 // mu held.
 func (g *Clients) judge(c *conn, session uint64, gone bool) {
 	v, ok := g.Member.Root().Session(session)
-	if _, tracked := c.sessions[session]; tracked && (ok && v.Principal != c.screen.principal || !ok && gone) {
+	if c.sessions[session] && (ok && v.Principal != c.screen.principal || !ok && gone) {
 		g.untrack(c, session)
 	}
 }
@@ -312,7 +283,7 @@ func (c *conn) Call(ctx context.Context, k wire.Kind, payload []byte, send func(
 		return err
 	}
 	if k == wire.KindNext {
-		defer func() { <-c.telling }() // next has taken a place
+		defer func() { <-c.telling }() // watchSource.next has taken a place
 	}
 	return send(ctx, b)
 }
@@ -337,38 +308,52 @@ func (c *conn) answer(ctx context.Context, k wire.Kind, payload []byte) ([]byte,
 		id := c.stream.Cell()
 		return id[:], nil
 	case wire.KindContact:
-		touch := c.node.LeaderContact()
-		return wire.AppendContact(nil, &touch), nil
+		contact := c.node.LeaderContact()
+		return wire.AppendContact(nil, &contact), nil
 	case wire.KindPropose, wire.KindUrgent:
 		return c.propose(ctx, payload, k == wire.KindUrgent)
 	case wire.KindEstablish:
-		return c.establish(ctx, payload)
+		return serve(ctx, payload, wire.ParseOpening, c.establish)
 	case wire.KindRenew, wire.KindTrack:
 		return c.renew(ctx, payload, k == wire.KindTrack)
 	case wire.KindQuery:
-		return c.query(ctx, payload)
+		return serve(ctx, payload, wire.ParseQuery, c.query)
 	case wire.KindPeek:
-		return c.peek(ctx, payload)
+		return serve(ctx, payload, wire.ParsePeek, c.peek)
 	case wire.KindList:
-		return c.list(ctx, payload)
+		return serve(ctx, payload, wire.ParseListCall, c.list)
 	case wire.KindMore:
-		return c.more(payload)
+		return serve(ctx, payload, wire.ParseMoreCall, c.more)
 	case wire.KindWatch:
-		return c.watch(ctx, payload)
+		return serve(ctx, payload, wire.ParseWatchCall, c.watch)
 	case wire.KindNext:
-		return c.next(ctx, payload)
+		return serve(ctx, payload, wire.ParseNumber, func(ctx context.Context, number uint64) ([]byte, error) {
+			return c.cursors.next(ctx, watchCursors, partCall{number: number})
+		})
 	case wire.KindEnd:
-		return nil, c.end(payload)
+		return serve(ctx, payload, wire.ParseNumber, func(_ context.Context, number uint64) ([]byte, error) {
+			c.cursors.end(number)
+			return nil, nil
+		})
 	case wire.KindCacheFill, wire.KindCacheRenew, wire.KindCachePoll:
 		return c.cached(ctx, k, payload)
 	case wire.KindLocks:
-		return c.locks(ctx, payload)
+		return serve(ctx, payload, wire.ParseLocksCall, c.locks)
 	case wire.KindManage:
-		return c.manage(ctx, payload)
+		return serve(ctx, payload, wire.ParseManageCall, c.manage)
 	case wire.KindBackup:
-		return c.backup(ctx, payload)
+		return serve(ctx, payload, wire.ParseBackupCall, c.backup)
 	}
 	return nil, fmt.Errorf("%w: kind %d", transport.ErrNoHandler, k)
+}
+
+// serve decodes a call and gives it to its handler.
+func serve[T any](ctx context.Context, payload []byte, parse func([]byte) (T, error), handle func(context.Context, T) ([]byte, error)) ([]byte, error) {
+	call, err := parse(payload)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", fault.ErrBadOptions, err)
+	}
+	return handle(ctx, call)
 }
 
 func (c *conn) attach(name []byte) ([]byte, error) {
@@ -422,11 +407,7 @@ func appendOutcome(r *command.Result, err error) ([]byte, error) {
 }
 
 // establish opens a session for the client, under an id of this node's slot.
-func (c *conn) establish(ctx context.Context, payload []byte) ([]byte, error) {
-	o, err := wire.ParseOpening(payload)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", fault.ErrBadOptions, err)
-	}
+func (c *conn) establish(ctx context.Context, o wire.Opening) ([]byte, error) {
 	if o.Name != "" {
 		if err := rule.CheckName(o.Name); err != nil {
 			return nil, fmt.Errorf("%w: the session's name: %w", fault.ErrBadOptions, err)
@@ -515,17 +496,12 @@ func (c *conn) renew(ctx context.Context, payload []byte, tell bool) ([]byte, er
 	return c.clients.relay.renew(ctx, k)
 }
 
-func (c *conn) query(ctx context.Context, payload []byte) ([]byte, error) {
-	q, err := wire.ParseQuery(payload)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", fault.ErrBadOptions, err)
-	}
+func (c *conn) query(ctx context.Context, q wire.Query) ([]byte, error) {
 	if err := c.screen.query(&q); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, wire.AnswerTime)
 	defer cancel()
-	q.Principal = c.screen.principal
 	a, err := c.node.Query(ctx, q)
 	if err != nil {
 		return nil, err
@@ -539,23 +515,18 @@ func (c *conn) query(ctx context.Context, payload []byte) ([]byte, error) {
 	return wire.AppendAnswer(nil, &a), nil
 }
 
-func (c *conn) peek(ctx context.Context, payload []byte) ([]byte, error) {
-	p, err := wire.ParsePeek(payload)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", fault.ErrBadOptions, err)
-	}
+func (c *conn) peek(ctx context.Context, p wire.Peek) ([]byte, error) {
 	if err := c.screen.query(&p.Query); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, wire.AnswerTime)
 	defer cancel()
-	var out wire.Peeked
-	p.Query.Principal = c.screen.principal
-	if out.Answer, out.Age, err = c.node.Peek(ctx, p.Query, p.Seen); err != nil {
+	a, age, err := c.node.Peek(ctx, p.Query, p.Seen)
+	if err != nil {
 		return nil, err
 	}
-	out.Answer.For(c.level)
-	return wire.AppendPeeked(nil, &out), nil
+	a.For(c.level)
+	return wire.AppendPeeked(nil, &wire.Peeked{Age: age, Answer: a}), nil
 }
 
 // cached passes on what a client that caches asks of the cell leader.

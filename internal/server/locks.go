@@ -2,20 +2,14 @@ package server
 
 import (
 	"context"
-	"fmt"
 
-	"github.com/chubbygo/chubby/internal/fault"
 	"github.com/chubbygo/chubby/internal/wire"
 )
 
 const maxLocks = 1000 // of one part
 
 // locks answers how locks stand.
-func (c *conn) locks(ctx context.Context, payload []byte) ([]byte, error) {
-	call, err := wire.ParseLocksCall(payload)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", fault.ErrBadOptions, err)
-	}
+func (c *conn) locks(ctx context.Context, call wire.LocksCall) ([]byte, error) {
 	if err := c.screen.form(call.Path, true); err != nil {
 		return nil, err
 	}

@@ -37,11 +37,7 @@ var managed = map[wire.MemberOp]string{
 }
 
 // manage does what looks after the cell. An error that has that of a context says that there is no answer yet.
-func (c *conn) manage(ctx context.Context, payload []byte) ([]byte, error) {
-	q, err := wire.ParseManageCall(payload)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", fault.ErrBadOptions, err)
-	}
+func (c *conn) manage(ctx context.Context, q wire.MemberCall) ([]byte, error) {
 	what, known := managed[q.Op]
 	if !known {
 		return nil, fmt.Errorf("%w: membership call %d is for nodes", fault.ErrPermission, q.Op)

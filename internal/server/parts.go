@@ -3,179 +3,165 @@ package server
 import (
 	"context"
 	"fmt"
-	"path"
+	"maps"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/chubbygo/chubby/internal/fault"
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// A directory travels to a client in parts. The client asks for the next one when it has the last, and for as much as its
-// line carries in a moment. So a large directory gets through a line of any rate, and what else is on its way waits behind
-// one part at most. The rest stays here as it was when the client began, so that all of it is of one moment.
+// Watches, long directories and backups reach a client in parts. The client chooses a number for each of them, and asks for the next
+// part when it has the last. So nothing is queued for a client that does not ask, and other answers wait behind one part at most.
+// Between two calls the member keeps a cursor under that number.
 
-const (
-	maxPart  = 8192             // entries of one part
-	maxBytes = 1 << 20          // contents and paths of one part, and of a whole directory with contents
-	maxKept  = 16               // lists of one client of which there is more to come
-	keepTime = 30 * time.Second // for a list after which nobody asks
+// source makes the parts of one long answer. Only one goroutine at a time calls it.
+type source interface {
+	// first opens the source and encodes the first part. more reports whether another part follows.
+	first(ctx context.Context) (part []byte, more bool, err error)
+	// next encodes the next part.
+	next(ctx context.Context, call partCall) (part []byte, more bool, err error)
+	// close frees what first has taken, also if first has failed.
+	close()
+}
+
+// partCall is a client's call for the next part.
+type partCall struct {
+	number uint64
+	most   uint32 // of a list or a backup: the size of the part
+	at     uint64 // of a backup: how many bytes the client has
+}
+
+// cursorKind has the bounds of one kind of long answer.
+type cursorKind struct {
+	name string
+	most int           // cursors that one stream may keep
+	idle time.Duration // a cursor is closed if the client asks for no part for so long; 0 = never
+}
+
+var (
+	watchCursors  = &cursorKind{"watch", transport.MaxClientWatches, 0}
+	listCursors   = &cursorKind{"list", 16, 30 * time.Second}
+	backupCursors = &cursorKind{"backup", 2, 2 * time.Minute}
 )
 
-// kept is the rest of a directory that a client has not been told yet.
-type kept struct {
-	answer wire.Answer // its Entries are the rest
-	bytes  bool        // they have contents, and its parts are as large as bytes say
-	forget *time.Timer
-	leave  func() // gives back its room
+// cursor is a long answer that is under way. A busy cursor belongs to the call that makes a part, and this call closes it if necessary.
+type cursor struct {
+	kind   *cursorKind
+	source source
+	busy   bool
+	kept   bool // it has outlasted its first call, and counts against kind.most
+	expiry *time.Timer
 }
 
-// list answers with the first part of a directory.
-func (c *conn) list(ctx context.Context, payload []byte) ([]byte, error) {
-	call, err := wire.ParseListCall(payload)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", fault.ErrBadOptions, err)
-	}
-	q := call.Query
-	if err := c.screen.query(&q); err != nil {
-		return nil, err
-	}
-	if q.After != "" && path.Dir(q.After) != q.Path {
-		return nil, fmt.Errorf("%w: %q is not in %s", fault.ErrBadOptions, q.After, q.Path)
-	}
-	q.Principal = c.screen.principal
-	most := int(min(q.Most, maxPart))
-	q.Most, q.Bytes = uint32(most), min(q.Bytes, maxBytes)
-	ctx, cancel := context.WithTimeout(ctx, wire.AnswerTime)
-	defer cancel()
-	if q.Bytes > 0 && call.Number != 0 {
-		return c.listContents(ctx, call.Number, q)
-	}
-	dir, _ := c.node.Root().Get(q.Path)
-	if call.Number == 0 || dir.Stat.Children <= most {
-		a, err := c.node.Query(ctx, q)
-		if err != nil {
-			return nil, err
-		}
-		if call.Number == 0 || !a.More { // else it has grown since
-			return c.appendListed(&a), nil
-		}
-	}
-	entries := dir.Stat.Children
-	if err := c.makeRoom(ctx, q.Path, entries); err != nil {
-		return nil, err
-	}
-	leave := func() { c.clients.lists.leave(c.who, entries) }
-	q.Most = 0
-	a, err := c.node.Query(ctx, q)
-	if err != nil {
-		leave()
-		return nil, err
-	}
-	return c.part(call.Number, &kept{answer: a, leave: leave}, most)
+// cursors are the long answers of one stream. The zero value has none.
+type cursors struct {
+	mu   sync.Mutex
+	open map[uint64]*cursor // by the client's numbers
+	kept map[*cursorKind]int
 }
 
-// listContents answers with the first part of a directory with contents, of which the rest is kept.
-func (c *conn) listContents(ctx context.Context, number uint64, q wire.Query) ([]byte, error) {
-	const entries = maxBytes / entryBytes
-	if err := c.makeRoom(ctx, q.Path, entries); err != nil {
-		return nil, err
+// begin answers with the first part of s, and keeps s under number if more follows. The number is in use from the start, so that
+// the client can end a source that is still being opened.
+func (r *cursors) begin(ctx context.Context, kind *cursorKind, number uint64, s source) ([]byte, error) {
+	c := &cursor{kind: kind, source: s, busy: true}
+	r.mu.Lock()
+	if r.open == nil {
+		r.open, r.kept = make(map[uint64]*cursor), make(map[*cursorKind]int)
 	}
-	leave := func() { c.clients.lists.leave(c.who, entries) }
-	first := int(q.Bytes)
-	q.Bytes, q.Whole = maxBytes, true
-	a, err := c.node.Query(ctx, q)
-	switch {
-	case err != nil:
-		leave()
-		return nil, err
-	case a.More: // it is too large, and says so
-		leave()
-		return c.appendListed(&a), nil
+	if r.open[number] != nil {
+		r.mu.Unlock()
+		return nil, fmt.Errorf("%w: number %d is in use", fault.ErrBadOptions, number)
 	}
-	return c.part(number, &kept{answer: a, bytes: true, leave: leave}, first)
+	r.open[number] = c
+	r.mu.Unlock()
+	part, more, err := s.first(ctx)
+	if more = more && err == nil; more && !r.admit(number, c) {
+		more, err = false, fmt.Errorf("%w: this client has %d calls of kind %s under way", fault.ErrOverloaded, kind.most, kind.name)
+	}
+	r.release(number, c, more)
+	return part, err
 }
 
-// more answers with the next part.
-func (c *conn) more(payload []byte) ([]byte, error) {
-	call, err := wire.ParseMoreCall(payload)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", fault.ErrBadOptions, err)
+// admit reports whether the stream may keep another cursor of the kind of c.
+func (r *cursors) admit(number uint64, c *cursor) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if c.kept = r.open[number] == c && r.kept[c.kind] < c.kind.most; c.kept {
+		r.kept[c.kind]++
 	}
-	k := c.take(call.Number)
-	if k == nil {
-		return nil, fmt.Errorf("%w: there is no more of list %d", fault.ErrNotFound, call.Number)
-	}
-	return c.part(call.Number, k, int(call.Most))
+	return c.kept
 }
 
-// part encodes so much of a list and keeps the rest.
-func (c *conn) part(number uint64, k *kept, most int) ([]byte, error) {
-	a := k.answer
-	if k.bytes {
-		most = fitting(a.Entries, most)
+// next answers with the next part.
+func (r *cursors) next(ctx context.Context, kind *cursorKind, call partCall) ([]byte, error) {
+	r.mu.Lock()
+	c := r.open[call.number]
+	if c == nil || c.kind != kind || c.busy {
+		r.mu.Unlock()
+		return nil, fmt.Errorf("%w: %s %d is busy, has ended, or was given up because no part was asked for", fault.ErrNotFound, kind.name, call.number)
 	}
-	most = min(most, maxPart)
-	if a.More = len(a.Entries) > most; a.More {
-		a.Entries, k.answer.Entries = a.Entries[:most], a.Entries[most:]
-	}
-	b := c.appendListed(&a)
-	if !a.More {
-		k.leave()
-		return b, nil
-	}
-	if !c.keep(number, k) {
-		k.leave()
-		return nil, fmt.Errorf("%w: %d lists of one client", fault.ErrOverloaded, maxKept)
-	}
-	return b, nil
+	c.busy = true
+	c.stopExpiry()
+	r.mu.Unlock()
+	part, more, err := c.source.next(ctx, call)
+	r.release(call.number, c, more && err == nil)
+	return part, err
 }
 
-// fitting gives how many entries take so many bytes with their contents, and at least one.
-func fitting(entries []wire.Stored, bytes int) int {
-	for i := range entries {
-		if bytes -= len(entries[i].Path) + len(entries[i].Data); bytes < 0 && i > 0 {
-			return i
-		}
+// release ends a call's use of c. It closes c unless more follows and nobody has ended c meanwhile.
+func (r *cursors) release(number uint64, c *cursor, more bool) {
+	r.mu.Lock()
+	c.busy = false
+	open := r.open[number] == c
+	if open && !more {
+		r.remove(number, c)
 	}
-	return len(entries)
+	if open && more && c.kind.idle > 0 {
+		c.expiry = time.AfterFunc(c.kind.idle, func() { r.end(number) })
+	}
+	r.mu.Unlock()
+	if !open || !more {
+		c.source.close()
+	}
 }
 
-func (c *conn) appendListed(a *wire.Answer) []byte {
-	a.For(c.level)
-	size := 256 + 128*len(a.Entries)
-	for i := range a.Entries {
-		size += len(a.Entries[i].Data)
+// end closes the cursor with this number, if there is one.
+func (r *cursors) end(number uint64) {
+	r.mu.Lock()
+	c := r.open[number]
+	idle := c != nil && !c.busy
+	if c != nil {
+		r.remove(number, c)
 	}
-	return wire.AppendListed(make([]byte, 0, size), a)
+	r.mu.Unlock()
+	if idle {
+		c.source.close()
+	}
 }
 
-// keep reports whether there is a place for the rest of a list.
-func (c *conn) keep(number uint64, k *kept) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if _, taken := c.mu.kept[number]; taken || c.mu.left || len(c.mu.kept) >= maxKept {
-		return false
+// endAll closes all cursors.
+func (r *cursors) endAll() {
+	r.mu.Lock()
+	numbers := slices.Collect(maps.Keys(r.open))
+	r.mu.Unlock()
+	for _, number := range numbers {
+		r.end(number)
 	}
-	c.mu.kept[number] = k
-	k.forget = time.AfterFunc(keepTime, func() { c.forget(number) })
-	return true
 }
 
-// take gives the rest of a list to the caller, or nil.
-func (c *conn) take(number uint64) *kept {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	k := c.mu.kept[number]
-	if k != nil {
-		k.forget.Stop()
-		delete(c.mu.kept, number)
+// remove is called with mu held.
+func (r *cursors) remove(number uint64, c *cursor) {
+	delete(r.open, number)
+	c.stopExpiry()
+	if c.kept {
+		r.kept[c.kind]--
 	}
-	return k
 }
 
-// forget drops the rest of a list.
-func (c *conn) forget(number uint64) {
-	if k := c.take(number); k != nil {
-		k.leave()
+func (c *cursor) stopExpiry() {
+	if c.expiry != nil {
+		c.expiry.Stop()
 	}
 }

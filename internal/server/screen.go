@@ -171,8 +171,9 @@ func (h *screen) judge(path string, root bool, limits rule.Limits) error {
 	return nil
 }
 
-// query judges what a client asks.
+// query checks a query of the client, and puts the client's name into it.
 func (h *screen) query(q *wire.Query) error {
+	q.Principal = h.principal
 	if q.Kind == wire.QueryHolds {
 		return nil
 	}

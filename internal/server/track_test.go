@@ -30,7 +30,7 @@ func TestNobodyHearsOfOthersSessions(t *testing.T) {
 	m.Begin(machine.State())
 	g := New(Config{Member: m, Cell: "test"})
 	join := func(principal string) *conn {
-		c := &conn{clients: g, node: m, screen: screen{principal: principal, cell: "test"}, sessions: make(map[uint64]struct{})}
+		c := &conn{clients: g, node: m, screen: screen{principal: principal, cell: "test"}, sessions: make(map[uint64]bool)}
 		g.mu.conns[c] = struct{}{}
 		return c
 	}
@@ -73,7 +73,7 @@ func TestNobodyHearsOfOthersSessions(t *testing.T) {
 
 	open(7, "alice")
 	publish() // in a snapshot, without its events
-	alice.sessions, bob.sessions = map[uint64]struct{}{}, map[uint64]struct{}{7: {}}
+	alice.sessions, bob.sessions = map[uint64]bool{}, map[uint64]bool{7: true}
 	g.Jumped()
 	if told(bob, 7) {
 		t.Error("bob is told of alice's session, which came in a snapshot")
