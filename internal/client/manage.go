@@ -18,16 +18,16 @@ const longest = 1 << 62
 func (r *Cell) Manage(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
 	var a wire.MemberAnswer
 	var said error // by the last member that had no answer yet
-	payload := wire.AppendManageCall(nil, q)
+	payload := wire.KindManage.AppendMemberCall(nil, q)
 	asks := q.Op == wire.MemberList || q.Op == wire.MemberCheck
 	err := r.try(ctx, nil, r.opts.MaxRetries, func(home *memberConn, offered bool) verdict {
 		m := r.newer(home)
 		patience := wire.ManageTime(m.attached.Heartbeat) + wire.CallTime - wire.AnswerTime
-		if q.Op == wire.MemberCheck || q.Op == wire.MemberSnapshot {
+		if q.Op.Named() {
 			patience = longest
 		}
 		var err error
-		if a, err = ask(ctx, m, wire.KindManage, payload, patience, wire.ParseManageAnswer); err != nil {
+		if a, err = ask(ctx, m, wire.KindManage, payload, patience, wire.KindManage.ParseMemberAnswer); err != nil {
 			said = answerIn(err)
 			return m.manageVerdict(err, asks, offered)
 		}

@@ -21,7 +21,7 @@ import (
 
 // managed is what a member answers that did what was asked.
 func managed(state uint8) []byte {
-	return wire.AppendManageAnswer(nil, &wire.MemberAnswer{State: state, Servers: []wire.MemberServer{{Server: "s-a", Leader: true}}})
+	return wire.KindManage.AppendMemberAnswer(nil, &wire.MemberAnswer{State: state, Servers: []wire.MemberServer{{Server: "s-a", Leader: true}}})
 }
 
 // Members of an older release say so at once, and what they can tell about a lock they tell.

@@ -56,8 +56,8 @@ func (r *Cell) inquire(c *memberConn) bool {
 
 // learn has a member name the others, and connects to those that no address leads to.
 func (r *Cell) learn(c *memberConn) {
-	list := wire.AppendManageCall(nil, &wire.MemberCall{Op: wire.MemberList})
-	a, err := ask(r.ctx, c, wire.KindManage, list, wire.CallTime, wire.ParseManageAnswer)
+	list := wire.KindManage.AppendMemberCall(nil, &wire.MemberCall{Op: wire.MemberList})
+	a, err := ask(r.ctx, c, wire.KindManage, list, wire.CallTime, wire.KindManage.ParseMemberAnswer)
 	if err != nil || len(a.Servers) == 0 {
 		return
 	}

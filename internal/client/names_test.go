@@ -23,7 +23,7 @@ func TestMembersNameTheOthers(t *testing.T) {
 					list.Servers = append(list.Servers, wire.MemberServer{Server: "s-" + m.name, Addr: m.name + ":1", Voter: true})
 				}
 				for _, m := range members {
-					m.on(wire.KindManage, answer(wire.AppendManageAnswer(nil, &list), nil))
+					m.on(wire.KindManage, answer(wire.KindManage.AppendMemberAnswer(nil, &list), nil))
 				}
 			}
 			name(a, b, c)
@@ -67,7 +67,7 @@ func TestStrangersNameNobody(t *testing.T) {
 					first = append(first, m)
 				}
 			}
-			first[cell].on(wire.KindManage, answer(wire.AppendManageAnswer(nil, &list), nil))
+			first[cell].on(wire.KindManage, answer(wire.KindManage.AppendMemberAnswer(nil, &list), nil))
 		}
 		conf := config(net, first...)
 		conf.Addrs = append(conf.Addrs, "old:1")

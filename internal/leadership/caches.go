@@ -197,18 +197,18 @@ func (t *Term) Cache(ctx context.Context, principal string, k wire.Kind, c *wire
 	if !t.node.Root().Caches(c.Session, principal, uint64(cache.ClientLease.Milliseconds())) {
 		return nil, fmt.Errorf("%w: %q has no session %d that caches", fault.ErrSessionExpired, principal, c.Session)
 	}
-	a, _, err := t.caches.answer(ctx, principal, k, c)
+	a, err := t.caches.answer(ctx, principal, k, c)
 	return &a, err
 }
 
 // CacheLocally answers what a member that caches asks. It needs no session: what is granted here is over before there can be
 // another leader, see internal/cache.
-func (t *Term) CacheLocally(ctx context.Context, member raft.ServerID, k wire.Kind, c *wire.LocalCall) (*wire.LocalAnswer, error) {
+func (t *Term) CacheLocally(ctx context.Context, member raft.ServerID, k wire.Kind, c *wire.CacheCall) (*wire.CacheAnswer, error) {
 	of := *c
 	of.Session = t.caches.member(member)
-	a, index, err := t.caches.answer(ctx, transport.NodeID(member), k, &of)
-	a.Answer = wire.Answer{} // the member's state has it, from index on
-	return &wire.LocalAnswer{CacheAnswer: a, Lasts: readlease.Lease(t.node.HeartbeatTimeout), Index: index}, err
+	a, err := t.caches.answer(ctx, transport.NodeID(member), k, &of)
+	a.Lasts = readlease.Lease(t.node.HeartbeatTimeout)
+	return &a, err
 }
 
 // member gives the number by which the registry knows a member.
@@ -223,18 +223,16 @@ func (d *caches) member(id raft.ServerID) uint64 {
 	return number
 }
 
-func (d *caches) answer(ctx context.Context, principal string, k wire.Kind, c *wire.CacheCall) (a wire.CacheAnswer, index uint64, err error) {
+func (d *caches) answer(ctx context.Context, principal string, k wire.Kind, c *wire.CacheCall) (a wire.CacheAnswer, err error) {
 	switch k {
-	case wire.KindCacheFill, wire.KindLocalFill:
+	case wire.KindCacheFill:
 		return d.fill(ctx, principal, c)
-	case wire.KindCacheRenew, wire.KindLocalRenew:
-		a, err = d.renew(ctx, c)
-	case wire.KindCachePoll, wire.KindLocalPoll:
-		a, err = d.poll(ctx, c)
-	default:
-		err = transport.ErrNoHandler
+	case wire.KindCacheRenew:
+		return d.renew(ctx, c)
+	case wire.KindCachePoll:
+		return d.poll(ctx, c)
 	}
-	return a, 0, err
+	return a, transport.ErrNoHandler
 }
 
 // emptyMembers has the members drop everything, and waits for that until ctx ends. It reports whether none of them has anything
@@ -310,8 +308,8 @@ func (d *caches) confirm(ctx context.Context, client uint64) (backed bool, err e
 }
 
 // fill is renew, and reads an entry that the client may keep if it can be registered. Registration comes before the read. A state
-// that has everything up to index has the same.
-func (d *caches) fill(ctx context.Context, principal string, c *wire.CacheCall) (a wire.CacheAnswer, index uint64, err error) {
+// that has everything up to a.Index has the same.
+func (d *caches) fill(ctx context.Context, principal string, c *wire.CacheCall) (a wire.CacheAnswer, err error) {
 	n := d.term.node
 	var lease cache.Lease
 	var granted, keep bool
@@ -323,16 +321,15 @@ func (d *caches) fill(ctx context.Context, principal string, c *wire.CacheCall) 
 			f, keep = r.Register(c.Session, c.Path, now)
 		}
 	})
-	index = n.Raft.CommitIndex()
+	a.Index = n.Raft.CommitIndex()
 	backed, err := d.confirm(ctx, c.Session)
-	if err != nil {
-		d.with(func(r *cache.Registry, _ time.Duration) { r.Forget(f) })
-		return a, 0, err
+	var root *state.State
+	if err == nil {
+		root, err = n.At(ctx, a.Index)
 	}
-	root, err := n.At(ctx, index)
 	if err != nil {
 		d.with(func(r *cache.Registry, _ time.Duration) { r.Forget(f) })
-		return a, 0, err
+		return a, err
 	}
 	a.Answer = cell.Ask(root, wire.Query{Kind: wire.QueryEntry, Path: c.Path, Principal: principal})
 	d.with(func(r *cache.Registry, now time.Duration) {
@@ -345,15 +342,13 @@ func (d *caches) fill(ctx context.Context, principal string, c *wire.CacheCall) 
 		a.Number = f.Number
 		a.Term, a.Lease, a.Granted = lease.Term, lease.ID, granted && r.Current(c.Session, lease, now)
 	})
-	return a, index, nil
+	return a, nil
 }
 
 // cacheable reports whether the answer to a fill may be kept. Directories are not, nor files with something below them: whatever comes or goes in one changes
 // it. Nor is absence below a directory that goes by itself when it is empty, for the rights to what is absent are those of
 // the nearest ancestor, and nobody's command names that one when it goes.
-func cacheable(root interface {
-	Get(path string) (command.Entry, bool)
-}, path string, a *wire.Answer) bool {
+func cacheable(root *state.State, path string, a *wire.Answer) bool {
 	if a.Code != command.OK || a.Entry.Stat.Dir || a.Entry.Stat.Children > 0 {
 		return false
 	}

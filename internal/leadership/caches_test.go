@@ -35,7 +35,7 @@ func TestCacheGrantIsConfirmed(t *testing.T) {
 }
 
 // ask brings a member's call to a term.
-func ask(t *testing.T, term *Term, member raft.ServerID, k wire.Kind, c wire.LocalCall) *wire.LocalAnswer {
+func ask(t *testing.T, term *Term, member raft.ServerID, k wire.Kind, c wire.CacheCall) *wire.CacheAnswer {
 	t.Helper()
 	a, err := term.CacheLocally(t.Context(), member, k, &c)
 	if err != nil {
@@ -45,9 +45,9 @@ func ask(t *testing.T, term *Term, member raft.ServerID, k wire.Kind, c wire.Loc
 }
 
 // keeps has a member keep /f, and gives its lease.
-func keeps(t *testing.T, term *Term, member raft.ServerID) *wire.LocalAnswer {
+func keeps(t *testing.T, term *Term, member raft.ServerID) *wire.CacheAnswer {
 	t.Helper()
-	a := ask(t, term, member, wire.KindLocalFill, wire.LocalCall{Path: "/f"})
+	a := ask(t, term, member, wire.KindCacheFill, wire.CacheCall{Path: "/f"})
 	if !a.Granted || !a.Keep || a.Lasts != readlease.Lease(testHeartbeat) || a.Index == 0 {
 		t.Fatalf("a fill brings %+v", a)
 	}
@@ -67,13 +67,13 @@ func TestEmptyMembers(t *testing.T) {
 		held := keeps(t, term, "m1.x")
 		began := time.Now()
 		time.AfterFunc(20*time.Millisecond, func() {
-			a := ask(t, term, "m1.x", wire.KindLocalPoll, wire.LocalCall{Term: held.Term, Lease: held.Lease})
+			a := ask(t, term, "m1.x", wire.KindCachePoll, wire.CacheCall{Term: held.Term, Lease: held.Lease})
 			if len(a.Drop) != 1 || a.Drop[0].Path != "" {
 				t.Errorf("a member is told to drop %+v", a.Drop)
 				return
 			}
 			time.Sleep(20 * time.Millisecond)
-			go term.CacheLocally(t.Context(), "m1.x", wire.KindLocalPoll, &wire.LocalCall{Term: held.Term, Lease: held.Lease, Dropped: a.Drop[0].Number})
+			go term.CacheLocally(t.Context(), "m1.x", wire.KindCachePoll, &wire.CacheCall{Term: held.Term, Lease: held.Lease, Dropped: a.Drop[0].Number})
 		})
 		if empty, took := term.caches.emptyMembers(t.Context()), time.Since(began); !empty || took != 40*time.Millisecond {
 			t.Errorf("empty: %v after %v, and the member said so after 40ms", empty, took)
@@ -98,14 +98,14 @@ func TestMembersOfRetiredLeader(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *seat, term *Term) {
 		for _, stays := range []bool{false, true} {
 			held := keeps(t, term, "m1.x")
-			early := make(chan *wire.LocalAnswer)
+			early := make(chan *wire.CacheAnswer)
 			lead.late.Store(int64(20 * time.Millisecond))
-			go func() { early <- ask(t, term, "m1.x", wire.KindLocalFill, wire.LocalCall{Path: "/g"}) }()
+			go func() { early <- ask(t, term, "m1.x", wire.KindCacheFill, wire.CacheCall{Path: "/g"}) }()
 			time.Sleep(30 * time.Millisecond) // a read lease is there, and the answer is not
 			term.retired.Store(true)
 			if stays {
 				time.AfterFunc(time.Millisecond, func() { // all is dropped
-					_, _ = term.CacheLocally(t.Context(), "m1.x", wire.KindLocalPoll, &wire.LocalCall{Term: held.Term, Lease: held.Lease, Dropped: 100})
+					_, _ = term.CacheLocally(t.Context(), "m1.x", wire.KindCachePoll, &wire.CacheCall{Term: held.Term, Lease: held.Lease, Dropped: 100})
 				})
 				if !term.caches.emptyMembers(t.Context()) {
 					t.Error("not empty")
@@ -116,7 +116,7 @@ func TestMembersOfRetiredLeader(t *testing.T) {
 				t.Errorf("stays %v: what was asked before is granted %v, kept %v", stays, a.Granted, a.Keep)
 			}
 			term.retired.Store(true)
-			if a := ask(t, term, "m2.x", wire.KindLocalFill, wire.LocalCall{Path: "/g"}); a.Granted || a.Keep {
+			if a := ask(t, term, "m2.x", wire.KindCacheFill, wire.CacheCall{Path: "/g"}); a.Granted || a.Keep {
 				t.Errorf("granted while retired: %+v", a)
 			}
 			term.retired.Store(false)
@@ -135,8 +135,8 @@ func TestMembersNeedReadLease(t *testing.T) {
 				}
 			}
 		}
-		for _, k := range []wire.Kind{wire.KindLocalFill, wire.KindLocalRenew} {
-			if a := ask(t, term, "m1.x", k, wire.LocalCall{Path: "/f"}); a.Granted || a.Keep {
+		for _, k := range []wire.Kind{wire.KindCacheFill, wire.KindCacheRenew} {
+			if a := ask(t, term, "m1.x", k, wire.CacheCall{Path: "/f"}); a.Granted || a.Keep {
 				t.Errorf("kind %d without a read lease: %+v", k, a)
 			}
 		}

@@ -3,7 +3,6 @@ package member
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/chubbygo/chubby/fence"
 	"github.com/chubbygo/chubby/internal/cell"
@@ -93,41 +92,31 @@ type leaderWay struct {
 
 func (w leaderWay) Stands() bool { return w.route.ctx.Err() == nil }
 
-func (w leaderWay) Ask(ctx context.Context, q nearcache.Question, c wire.CacheCall) (g nearcache.Grant, err error) {
-	ctx, cancel := context.WithCancel(ctx)
+func (w leaderWay) Ask(ctx context.Context, k wire.Kind, c wire.CacheCall) (a wire.CacheAnswer, err error) {
+	ctx, cancel := w.route.bound(ctx)
 	defer cancel()
-	defer context.AfterFunc(w.route.ctx, cancel)()
-	kind := [...]wire.Kind{nearcache.Fill: wire.KindLocalFill, nearcache.Renew: wire.KindLocalRenew, nearcache.Poll: wire.KindLocalPoll}[q]
-	b, err := w.node.transport.Call(ctx, w.route.server, kind, wire.AppendCacheCall(nil, &c))
+	b, err := w.node.transport.Call(ctx, w.route.server, wire.LocalKinds[k], wire.AppendCacheCall(nil, &c))
 	if err != nil {
-		return g, err
+		return a, err
 	}
-	a, err := wire.ParseLocalAnswer(b)
+	if a, err = wire.ParseLocalAnswer(b); err != nil || k != wire.KindCacheFill {
+		return a, err
+	}
+	// No older state will do: what changed the entry last may be the command at that index.
+	root, err := w.node.at(ctx, a.Index)
 	if err != nil {
-		return g, err
+		return a, err
 	}
-	g.CacheAnswer, g.Lasts = a.CacheAnswer, a.Lasts
-	if q == nearcache.Fill {
-		// No older state will do: what changed the entry last may be the command at that index.
-		root, err := w.node.at(ctx, a.Index)
-		if err != nil {
-			return g, err
-		}
-		g.Answer = cell.Ask(root, wire.Query{Kind: wire.QueryEntry, Path: c.Path, Principal: w.node.opts.ID})
-	}
-	return g, nil
+	a.Answer = cell.Ask(root, wire.Query{Kind: wire.QueryEntry, Path: c.Path, Principal: w.node.opts.ID})
+	return a, nil
 }
 
-// answerLocal is the leader's side.
+// answerLocal is the cell leader's side of Ask.
 func (n *Node) answerLocal(k wire.Kind) func(context.Context, transport.PeerInfo, []byte) ([]byte, error) {
 	return func(ctx context.Context, from transport.PeerInfo, question []byte) ([]byte, error) {
-		term := n.proposer.route().term
-		if term == nil || n.stalled() {
-			return nil, transport.ErrNotLeader
-		}
-		c, err := wire.ParseCacheCall(question)
+		term, c, err := leaderCall(n, question, wire.ParseCacheCall)
 		if err != nil {
-			return nil, fmt.Errorf("%w: %w", wire.ErrMessage, err)
+			return nil, err
 		}
 		a, err := term.CacheLocally(ctx, from.Server, k, &c)
 		if err != nil {

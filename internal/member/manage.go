@@ -2,7 +2,6 @@ package member
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/hashicorp/raft"
@@ -17,7 +16,7 @@ import (
 // Manage does what somebody who looks after the cell asks for, through the member whose part it is: the cell leader, or the one
 // that is named. Errors follow the rule of three outcomes.
 func (n *Node) Manage(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
-	if q.Op == wire.MemberCheck || q.Op == wire.MemberSnapshot {
+	if q.Op.Named() {
 		return n.askNamed(ctx, q)
 	}
 	return n.AskLeader(ctx, q)
@@ -41,7 +40,7 @@ func (n *Node) askNamed(ctx context.Context, q *wire.MemberCall) (*wire.MemberAn
 		case s.ID == n.server:
 			return n.serveNamed(ctx, q)
 		default:
-			return n.askManaged(ctx, s.ID, q)
+			return n.askMember(ctx, s.ID, q)
 		}
 	}
 	return nil, fmt.Errorf("%w: no such member", fault.ErrNotFound)
@@ -76,42 +75,6 @@ func (e olderRelease) Error() string {
 }
 
 func (olderRelease) Unwrap() error { return fault.ErrConflict }
-
-// askManaged asks another member for what the first release does not know.
-func (n *Node) askManaged(ctx context.Context, server raft.ServerID, q *wire.MemberCall) (*wire.MemberAnswer, error) {
-	b, err := n.transport.Call(ctx, server, wire.KindManaged, wire.AppendManageCall(nil, q))
-	if errors.Is(err, transport.ErrNoHandler) {
-		return nil, olderRelease(transport.NodeID(server))
-	}
-	if err != nil {
-		return nil, err
-	}
-	a, err := wire.ParseManageAnswer(b)
-	if err != nil {
-		return nil, err
-	}
-	return &a, nil
-}
-
-// answerManaged is the other side of askManaged. Only members may ask: they have judged for whom.
-func (n *Node) answerManaged(ctx context.Context, from transport.PeerInfo, b []byte) ([]byte, error) {
-	q, err := wire.ParseManageCall(b)
-	if err != nil {
-		return nil, err
-	}
-	if err := n.wantMember(from); err != nil {
-		return nil, err
-	}
-	serve := n.serveAsLeader
-	if q.Op == wire.MemberCheck || q.Op == wire.MemberSnapshot {
-		serve = n.serveNamed
-	}
-	a, err := serve(ctx, &q)
-	if err != nil {
-		return nil, err
-	}
-	return wire.AppendManageAnswer(nil, a), nil
-}
 
 // Fresh gives the nodes that want the place of a member with their ID, if this node leads the cell.
 func (n *Node) Fresh() []leadership.Fresh {

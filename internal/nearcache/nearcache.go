@@ -53,23 +53,9 @@ type Leader interface {
 	// Stands reports whether anything may be cached by what this one grants. It is called with the Cache's lock held.
 	Stands() bool
 	// Ask brings a call there, whose Session it fills in. An error that is not the context's or ErrOverloaded means that this way
-	// leads nowhere any more.
-	Ask(ctx context.Context, q Question, c wire.CacheCall) (Grant, error)
-}
-
-// Question tells what is asked.
-type Question uint8
-
-const (
-	Fill  Question = iota // an entry to keep
-	Renew                 // a longer lease
-	Poll                  // what is to be dropped; the answer comes when there is something
-)
-
-// Grant is an answer. To Fill it has the entry, read after it was registered.
-type Grant struct {
-	wire.CacheAnswer
-	Lasts time.Duration // how long the lease is, if it is granted, from the sending of the question
+	// leads nowhere any more. k is KindCacheFill, KindCacheRenew or KindCachePoll. The answer has Lasts, and to a fill the entry,
+	// read after it was registered.
+	Ask(ctx context.Context, k wire.Kind, c wire.CacheCall) (wire.CacheAnswer, error)
 }
 
 // link is one leader that is asked.
@@ -125,7 +111,7 @@ func (k *Cache) Fill(ctx context.Context, path string) (wire.Answer, bool) {
 	}
 	bounded, cancel := context.WithTimeout(ctx, k.lease())
 	defer cancel()
-	g, err := k.ask(bounded, l, Fill, h, path)
+	g, err := k.ask(bounded, l, wire.KindCacheFill, h, path)
 	if err != nil {
 		k.store.Cancel(wish)
 		if bounded.Err() == nil && !errors.Is(err, fault.ErrOverloaded) {
@@ -141,14 +127,14 @@ func (k *Cache) Fill(ctx context.Context, path string) (wire.Answer, bool) {
 	return g.Answer, true
 }
 
-func leaseOf(g *Grant) cache.Lease { return cache.Lease{Term: g.Term, ID: g.CacheAnswer.Lease} }
+func leaseOf(g *wire.CacheAnswer) cache.Lease { return cache.Lease{Term: g.Term, ID: g.Lease} }
 
 func (k *Cache) lease() time.Duration { return time.Duration(k.lasts.Load()) }
 
 // ask sends one call and takes in what the answer says about the lease, which counts from the sending.
-func (k *Cache) ask(ctx context.Context, l *link, q Question, h cache.Holding, path string) (Grant, error) {
+func (k *Cache) ask(ctx context.Context, l *link, kind wire.Kind, h cache.Holding, path string) (wire.CacheAnswer, error) {
 	sent := k.c.Clock.Boot()
-	g, err := l.leader.Ask(ctx, q, wire.CacheCall{Term: h.Lease.Term, Lease: h.Lease.ID, Dropped: h.Dropped, Path: path})
+	g, err := l.leader.Ask(ctx, kind, wire.CacheCall{Term: h.Lease.Term, Lease: h.Lease.ID, Dropped: h.Dropped, Path: path})
 	if err == nil && g.Granted {
 		k.lasts.Store(int64(g.Lasts))
 		k.store.Renew(h, leaseOf(&g), sent+g.Lasts, k.c.Clock.Boot())
@@ -201,7 +187,7 @@ func (k *Cache) attend(ctx context.Context) (answered bool) {
 			return answered
 		}
 		// Its arrival tells the leader what is dropped, and a new leader that nothing of a former one is left.
-		g, err := k.ask(ctx, l, Poll, h, "")
+		g, err := k.ask(ctx, l, wire.KindCachePoll, h, "")
 		if err != nil {
 			if ctx.Err() == nil && !errors.Is(err, transport.ErrNotLeader) {
 				k.c.Logger.Debug("cache: the cell leader cannot be asked", "err", err)
@@ -242,7 +228,7 @@ func (k *Cache) renew(ctx context.Context, l *link) {
 			continue
 		}
 		bounded, cancel := context.WithTimeout(ctx, every)
-		_, err := k.ask(bounded, l, Renew, h, "")
+		_, err := k.ask(bounded, l, wire.KindCacheRenew, h, "")
 		late := bounded.Err() != nil
 		cancel()
 		switch {

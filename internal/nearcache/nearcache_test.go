@@ -20,7 +20,7 @@ const lease = 150 * time.Millisecond
 // leader grants everything, and counts what it is asked.
 type leader struct {
 	mu    sync.Mutex
-	asked map[Question]int
+	asked map[wire.Kind]int
 	found int
 	drop  chan wire.Invalidation
 	lost  error // if not nil, what everybody is told
@@ -28,16 +28,16 @@ type leader struct {
 
 func (l *leader) Stands() bool { return true }
 
-func (l *leader) Ask(ctx context.Context, q Question, c wire.CacheCall) (g Grant, err error) {
+func (l *leader) Ask(ctx context.Context, q wire.Kind, c wire.CacheCall) (g wire.CacheAnswer, err error) {
 	l.mu.Lock()
 	l.asked[q]++
 	err = l.lost
 	l.mu.Unlock()
-	g.Term, g.CacheAnswer.Lease = 1, 1
+	g.Term, g.Lease = 1, 1
 	switch {
 	case err != nil:
 		return g, err
-	case q == Poll:
+	case q == wire.KindCachePoll:
 		select {
 		case i := <-l.drop:
 			g.Drop = []wire.Invalidation{i}
@@ -47,12 +47,12 @@ func (l *leader) Ask(ctx context.Context, q Question, c wire.CacheCall) (g Grant
 		}
 	}
 	time.Sleep(time.Millisecond)
-	g.Granted, g.Lasts, g.Keep = true, lease, q == Fill
+	g.Granted, g.Lasts, g.Keep = true, lease, q == wire.KindCacheFill
 	g.Answer.Entry = command.Entry{Path: c.Path}
 	return g, nil
 }
 
-func (l *leader) count(q Question) int {
+func (l *leader) count(q wire.Kind) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.asked[q]
@@ -62,7 +62,7 @@ func (l *leader) count(q Question) int {
 func inBubble(t *testing.T, f func(t *testing.T, k *Cache, l *leader)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		l := &leader{asked: make(map[Question]int), drop: make(chan wire.Invalidation)}
+		l := &leader{asked: make(map[wire.Kind]int), drop: make(chan wire.Invalidation)}
 		life, end := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
 		defer wg.Wait()
@@ -107,9 +107,9 @@ func TestRests(t *testing.T) {
 					t.Fatal("the lease has ended under a reader")
 				}
 			}
-			renewed := l.count(Renew)
+			renewed := l.count(wire.KindCacheRenew)
 			time.Sleep(3 * lease)
-			if more := l.count(Renew) - renewed; more > 3 || k.link.Load() != nil || k.running.Load() {
+			if more := l.count(wire.KindCacheRenew) - renewed; more > 3 || k.link.Load() != nil || k.running.Load() {
 				t.Fatalf("without use there are %d renewals, linked %v, running %v", more, k.link.Load() != nil, k.running.Load())
 			}
 			before := fmt.Sprint(l.asked)
@@ -129,8 +129,8 @@ func TestDrops(t *testing.T) {
 		l.drop <- wire.Invalidation{Number: 1, Path: "/f"}
 		synctest.Wait()
 		_, f := k.Look("/f")
-		if _, g := k.Look("/g"); f || !g || l.count(Poll) != 2 {
-			t.Errorf("/f is there: %v, /g: %v, %d polls", f, g, l.count(Poll))
+		if _, g := k.Look("/g"); f || !g || l.count(wire.KindCachePoll) != 2 {
+			t.Errorf("/f is there: %v, /g: %v, %d polls", f, g, l.count(wire.KindCachePoll))
 		}
 		k.Drop(func(Leader) bool { return true })
 		if _, ok := k.Look("/g"); ok || k.link.Load() != nil {

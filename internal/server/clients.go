@@ -340,7 +340,7 @@ func (c *conn) answer(ctx context.Context, k wire.Kind, payload []byte) ([]byte,
 	case wire.KindLocks:
 		return serve(ctx, payload, wire.ParseLocksCall, c.locks)
 	case wire.KindManage:
-		return serve(ctx, payload, wire.ParseManageCall, c.manage)
+		return serve(ctx, payload, wire.KindManage.ParseMemberCall, c.manage)
 	case wire.KindBackup:
 		return serve(ctx, payload, wire.ParseBackupCall, c.backup)
 	}

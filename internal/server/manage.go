@@ -47,9 +47,7 @@ func (c *conn) manage(ctx context.Context, q wire.MemberCall) ([]byte, error) {
 			return nil, err
 		}
 	}
-	switch q.Op {
-	case wire.MemberCheck, wire.MemberSnapshot: // these take what they take
-	default:
+	if !q.Op.Named() {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, wire.ManageTime(c.clients.Heartbeat))
 		defer cancel()
@@ -64,5 +62,5 @@ func (c *conn) manage(ctx context.Context, q wire.MemberCall) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return wire.AppendManageAnswer(nil, a), nil
+	return wire.KindManage.AppendMemberAnswer(nil, a), nil
 }

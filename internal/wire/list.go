@@ -25,7 +25,7 @@ func AppendListCall(b []byte, c *ListCall) []byte {
 	b = le.AppendUint64(b, c.Number)
 	b = putBytes(b, c.Query.After)
 	b = le.AppendUint32(b, c.Query.Most)
-	b = putQuery(b, &c.Query)
+	b = AppendQuery(b, &c.Query)
 	if c.Query.Bytes > 0 { // only where the member can read it
 		b = le.AppendUint32(b, c.Query.Bytes)
 	}

@@ -4,42 +4,16 @@ import "time"
 
 // Kinds of calls of those who look after a cell. They cross the wire: do not renumber.
 const (
-	KindManaged = FirstRPCKind + 9     // a ManageCall of a member; a ManageAnswer
-	KindManage  = FirstClientKind + 19 // a ManageCall of a dialled client; a ManageAnswer
+	KindManaged = FirstRPCKind + 9     // a MemberCall of a member; a MemberAnswer
+	KindManage  = FirstClientKind + 19 // a MemberCall of a dialled client; a MemberAnswer
 	KindBackup  = FirstClientKind + 20 // a BackupCall; a BackupPart
 	KindStatus  = FirstFoundKind + 2   // nothing, or a question as JSON; what the node knows of itself, as JSON
 )
 
-// ManageTime is how long a member tries for a client to do what a ManageCall asks for, before it says that it has no answer yet.
+// ManageTime is how long a member tries for a client to do what a MemberCall asks for, before it says that it has no answer yet.
 // It is as long as the cell leader takes for one attempt at a change of members.
 func ManageTime(heartbeat time.Duration) time.Duration {
 	return max(5*time.Second, 10*heartbeat) + time.Second
-}
-
-// AppendManageCall encodes c, whatever it asks for.
-func AppendManageCall(b []byte, c *MemberCall) []byte {
-	return le.AppendUint64(AppendMemberCall(b, c), c.Session)
-}
-
-// ParseManageCall decodes what AppendManageCall made.
-func ParseManageCall(b []byte) (MemberCall, error) {
-	d := newDecoder(b)
-	c := d.memberCall(memberEnd - 1)
-	c.Session = d.Uint64()
-	return finish(&d, c)
-}
-
-// AppendManageAnswer encodes a with its Step.
-func AppendManageAnswer(b []byte, a *MemberAnswer) []byte {
-	return putBytes(AppendMemberAnswer(b, a), a.Step)
-}
-
-// ParseManageAnswer decodes what AppendManageAnswer made.
-func ParseManageAnswer(b []byte) (MemberAnswer, error) {
-	d := newDecoder(b)
-	a := d.memberAnswer()
-	a.Step = d.string()
-	return finish(&d, a)
 }
 
 // BackupCall asks for a part of a backup.

@@ -36,8 +36,8 @@ func codecOf[T any](name string, v T, encode func([]byte, *T) []byte, decode fun
 }
 
 var manageCodecs = []codec{
-	codecOf("ManageCall", manageCall, wire.AppendManageCall, wire.ParseManageCall),
-	codecOf("ManageAnswer", manageAnswer, wire.AppendManageAnswer, wire.ParseManageAnswer),
+	codecOf("ManageCall", manageCall, wire.KindManage.AppendMemberCall, wire.KindManage.ParseMemberCall),
+	codecOf("ManageAnswer", manageAnswer, wire.KindManage.AppendMemberAnswer, wire.KindManage.ParseMemberAnswer),
 	codecOf("BackupCall", wire.BackupCall{Number: 1, At: 2, Most: 3}, wire.AppendBackupCall, wire.ParseBackupCall),
 	codecOf("BackupPart", wire.BackupPart{More: true, Data: []byte("x")}, wire.AppendBackupPart, wire.ParseBackupPart),
 	codecOf("LocksCall", wire.LocksCall{Path: "/a", Below: true, After: "/a/b", Most: 4, Session: 5, Seq: 6}, wire.AppendLocksCall, wire.ParseLocksCall),
@@ -57,7 +57,7 @@ func TestManageMessages(t *testing.T) {
 		}
 	}
 	// What the first release does not know never travels as what it does.
-	if _, err := wire.ParseMemberCall(wire.AppendMemberCall(nil, &manageCall)); !errors.Is(err, wire.ErrMessage) {
+	if _, err := wire.KindMember.ParseMemberCall(wire.KindMember.AppendMemberCall(nil, &manageCall)); !errors.Is(err, wire.ErrMessage) {
 		t.Errorf("a new operation in an old call: %v", err)
 	}
 }

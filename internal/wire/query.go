@@ -133,7 +133,8 @@ func (d *decoder) mode() fence.Mode {
 	return m
 }
 
-func putQuery(b []byte, q *Query) []byte {
+// AppendQuery encodes q.
+func AppendQuery(b []byte, q *Query) []byte {
 	b = append(b, byte(q.Kind))
 	b = putBytes(b, q.Path)
 	b = le.AppendUint64(b, q.Session)
@@ -158,9 +159,6 @@ func (d *decoder) query() Query {
 	return q
 }
 
-// AppendQuery encodes q.
-func AppendQuery(b []byte, q *Query) []byte { return putQuery(b, q) }
-
 // ParseQuery decodes what AppendQuery made.
 func ParseQuery(b []byte) (Query, error) {
 	d := newDecoder(b)
@@ -168,7 +166,7 @@ func ParseQuery(b []byte) (Query, error) {
 }
 
 // AppendPeek encodes p.
-func AppendPeek(b []byte, p *Peek) []byte { return putQuery(le.AppendUint64(b, p.Seen), &p.Query) }
+func AppendPeek(b []byte, p *Peek) []byte { return AppendQuery(le.AppendUint64(b, p.Seen), &p.Query) }
 
 // ParsePeek decodes what AppendPeek made.
 func ParsePeek(b []byte) (Peek, error) {
