@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby/internal/wire"
 )
 
-// Entry is one entry of the log on its way there: it says of each command whether it may be in it, and keeps uncacheable
-// what those touch that are, until Decided. It belongs to one goroutine.
+// Entry is a log entry that is being put together. It decides for each command whether the command may be in it. Until Decided, nobody
+// may cache what the admitted commands change. It belongs to one goroutine.
 //
 //	Term.Enter       once for each entry
 //	  Entry.Admit      for each command: it goes, waits or is refused
@@ -18,20 +18,20 @@ import (
 //	Entry.Decided    the outcome is applied here, or there will be none
 type Entry struct {
 	term      *Term
-	limits    limits
-	untracked bool              // nobody looks at what the commands touch, because nobody caches
+	limits    reachedLimits
+	untracked bool              // nobody looks at what the commands change, because nobody caches
 	writeSets []*cache.WriteSet // else: of those that are in the entry
 }
 
-// Admission is what a command keeps of its admission. It is good for one term; the zero Admission is none.
+// Admission shows that a term has looked at a command. It is good for one term; the zero Admission is none.
 type Admission struct {
 	term     *Term
 	writeSet *cache.WriteSet
 }
 
-// limits are those that the cell has reached, for a moment. They are the leader's to judge, before the log: the state
+// reachedLimits says which limits the cell has reached at this moment. They are the leader's to judge, before the log: the state
 // machine reads no Options. Commands in flight may overshoot them.
-type limits struct {
+type reachedLimits struct {
 	reached  bool // one of the others is
 	room     wire.Room
 	full     bool // nothing is added
@@ -41,9 +41,9 @@ type limits struct {
 	locks    bool
 }
 
-func judge(most *rule.Limits, root *state.State, room wire.Room) limits {
+func limitsOf(most *rule.Limits, root *state.State, room wire.Room) reachedLimits {
 	counts := root.Counts()
-	l := limits{
+	l := reachedLimits{
 		room:     room,
 		full:     counts.Entries >= most.Entries || counts.Bytes+root.Promised() >= most.TotalBytes || room != wire.RoomEnough,
 		sessions: counts.Sessions >= most.Sessions,
@@ -51,7 +51,7 @@ func judge(most *rule.Limits, root *state.State, room wire.Room) limits {
 		wide:     counts.Entries >= most.Children, // else no directory can have so many
 		locks:    counts.Locks >= most.Entries,    // a lock needs no entry, and as much room as one
 	}
-	l.reached = l != limits{room: wire.RoomEnough}
+	l.reached = l != reachedLimits{room: wire.RoomEnough}
 	return l
 }
 
@@ -61,12 +61,12 @@ func (t *Term) Open() bool { return t.caches.open.Load() }
 // Enter begins an entry.
 func (t *Term) Enter() (e Entry) {
 	e.term = t
-	e.limits = judge(&t.node.Limits, t.node.Root(), t.node.Room())
+	e.limits = limitsOf(&t.node.Limits, t.node.Root(), t.node.Room())
 	e.untracked = t.caches.untracked()
 	return e
 }
 
-// Admit judges a command. had is its ticket from an earlier attempt, if it has one; from now on it has the one that is given.
+// Admit judges a command. had is its Admission from an earlier attempt, if it has one; from now on it has the one that is given.
 // With wait it is not in the entry: Term.Await comes next, or Admission.End. refused is 0, or says why it is not in it either.
 func (e *Entry) Admit(raw []byte, urgent bool, had Admission) (now Admission, wait bool, refused wire.Outcome) {
 	waited := had.term == e.term // it has begun, and need not wait again
@@ -97,20 +97,20 @@ func (e *Entry) Admit(raw []byte, urgent bool, had Admission) (now Admission, wa
 	return now, false, 0
 }
 
-// Decided makes cacheable again what the entry touched. It is not called in this term for an entry whose outcome is not known.
+// Decided makes cacheable again what the entry changes. It is not called in this term for an entry whose outcome is not known.
 func (e *Entry) Decided() { e.term.caches.decided(e.untracked, e.writeSets) }
 
 // Await says that the callers of Admit are prepared to have these commands resumed.
-func (t *Term) Await(tickets []Admission) { t.caches.await(tickets) }
+func (t *Term) Await(admissions []Admission) { t.caches.await(admissions) }
 
-// End says that the command is in no entry, and will not be by this ticket.
+// End says that the command is in no entry, and will not be by this Admission.
 func (t Admission) End() {
 	if t.term != nil {
 		t.term.caches.decided(false, []*cache.WriteSet{t.writeSet})
 	}
 }
 
-// writeSetOf tells what a command touches; everything, if it cannot be decoded.
+// writeSetOf tells what a command changes; everything, if it cannot be decoded.
 func writeSetOf(raw []byte) *cache.WriteSet {
 	var c command.Command
 	if err := command.Decode(raw, &c); err != nil {

@@ -58,7 +58,7 @@ func (t *Term) audit() {
 		}
 		t.askMarks(found)
 		if err := n.Marks.Differ(found); err != nil {
-			t.yield(found, said)
+			t.handOverToAgreeing(found, said)
 			n.Fail(err)
 			return
 		}
@@ -75,7 +75,7 @@ func (t *Term) askMarks(found []state.Mark) map[raft.ServerID][]state.Mark {
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for _, s := range n.machines() {
+	for _, s := range n.nodes() {
 		if s.ID == n.Server {
 			continue
 		}
@@ -95,8 +95,8 @@ func (t *Term) askMarks(found []state.Mark) map[raft.ServerID][]state.Mark {
 	return said
 }
 
-// yield hands leadership to a voter that has what was found, if there is one. If it fails the cell elects a leader later.
-func (t *Term) yield(found []state.Mark, said map[raft.ServerID][]state.Mark) {
+// handOverToAgreeing hands leadership to a voter that has what was found, if there is one. If it fails the cell elects a leader later.
+func (t *Term) handOverToAgreeing(found []state.Mark, said map[raft.ServerID][]state.Mark) {
 	to := t.successor(func(id raft.ServerID) bool {
 		agreed, err := audit.Compare(said[id], found)
 		return agreed > 0 && err == nil

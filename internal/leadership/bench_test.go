@@ -31,11 +31,11 @@ import (
 // time. A test begins a term, and it ends when raft does not lead any more.
 type bench struct {
 	t     *testing.T
-	seats []*seat
+	nodes []*testNode
 }
 
-// seat is a member of it. It is its own raft.FSM, Log and Peers.
-type seat struct {
+// testNode is a member of it. It is its own raft.FSM, Log and Peers.
+type testNode struct {
 	*Node
 	bench   *bench
 	inmem   *raft.InmemTransport
@@ -60,7 +60,7 @@ const (
 )
 
 // inCell runs f in a bubble on a cell of n; lead is its leader, in its first term.
-func inCell(t *testing.T, n int, f func(t *testing.T, b *bench, lead *seat)) {
+func inCell(t *testing.T, n int, f func(t *testing.T, b *bench, lead *testNode)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		b := &bench{t: t}
@@ -77,11 +77,11 @@ func inCell(t *testing.T, n int, f func(t *testing.T, b *bench, lead *seat)) {
 }
 
 func (b *bench) open(id raft.ServerID, list raft.Configuration) {
-	s := &seat{bench: b, clock: &hook.JumpClock{Clock: hook.TimeClock()}, machine: state.NewMachine(state.New("local", 1))}
+	s := &testNode{bench: b, clock: &hook.JumpClock{Clock: hook.TimeClock()}, machine: state.NewMachine(state.New("local", 1))}
 	s.room.Store(int32(wire.RoomEnough))
 	s.root.Store(s.machine.State())
 	_, s.inmem = raft.NewInmemTransport(raft.ServerAddress(id))
-	for _, other := range b.seats {
+	for _, other := range b.nodes {
 		s.inmem.Connect(other.inmem.LocalAddr(), other.inmem)
 		other.inmem.Connect(s.inmem.LocalAddr(), s.inmem)
 	}
@@ -102,10 +102,10 @@ func (b *bench) open(id raft.ServerID, list raft.Configuration) {
 		HeartbeatTimeout: testHeartbeat, ElectionTimeout: testHeartbeat, CallTimeout: 5 * time.Second,
 		Limits: rule.Limits{Entries: 100, Children: 50, TotalBytes: 1 << 20, Sessions: 100, Waiters: 100},
 		Clock:  s.clock, Logger: log, Raft: r, Peers: s, Log: s, Marks: new(audit.Marks), ReadLease: readlease.New(s.clock),
-		Promise: func(f raft.Future) error { return f.Error() }, Root: s.root.Load, At: s.at, Led: func(time.Duration) {},
+		AwaitFuture: func(f raft.Future) error { return f.Error() }, Root: s.root.Load, At: s.at, Led: func(time.Duration) {},
 		Room: func() wire.Room { return wire.Room(s.room.Load()) }, Refused: func() {}, Stalled: s.stalled.Load, Leaves: func(raft.ServerID) bool { return false },
 	}
-	b.seats = append(b.seats, s)
+	b.nodes = append(b.nodes, s)
 	b.t.Cleanup(func() {
 		if t := s.term.Load(); t != nil {
 			t.End()
@@ -119,9 +119,9 @@ func (b *bench) open(id raft.ServerID, list raft.Configuration) {
 }
 
 // lead waits for a leader and begins its term.
-func (b *bench) lead() *seat {
+func (b *bench) lead() *testNode {
 	for {
-		for _, s := range b.seats {
+		for _, s := range b.nodes {
 			if s.Raft.State() == raft.Leader && s.cutAt().IsZero() {
 				t := New(s.Node, s.Raft.CurrentTerm())
 				s.term.Store(t)
@@ -150,9 +150,9 @@ func (b *bench) lead() *seat {
 
 // The state machine.
 
-func (s *seat) Apply(l *raft.Log) any { return s.ApplyBatch([]*raft.Log{l})[0] }
+func (s *testNode) Apply(l *raft.Log) any { return s.ApplyBatch([]*raft.Log{l})[0] }
 
-func (s *seat) ApplyBatch(logs []*raft.Log) []any {
+func (s *testNode) ApplyBatch(logs []*raft.Log) []any {
 	out := make([]any, len(logs))
 	for i, l := range logs {
 		if l.Type != raft.LogCommand {
@@ -173,10 +173,10 @@ func (s *seat) ApplyBatch(logs []*raft.Log) []any {
 	return out
 }
 
-func (s *seat) Snapshot() (raft.FSMSnapshot, error) { return nil, errors.New("none") }
-func (s *seat) Restore(io.ReadCloser) error         { return errors.New("none") }
+func (s *testNode) Snapshot() (raft.FSMSnapshot, error) { return nil, errors.New("none") }
+func (s *testNode) Restore(io.ReadCloser) error         { return errors.New("none") }
 
-func (s *seat) at(ctx context.Context, index uint64) (*state.State, error) {
+func (s *testNode) at(ctx context.Context, index uint64) (*state.State, error) {
 	time.Sleep(time.Duration(s.late.Load()))
 	for s.root.Load().Index() < index {
 		if err := s.Node.Pause(ctx, time.Millisecond); err != nil {
@@ -188,7 +188,7 @@ func (s *seat) at(ctx context.Context, index uint64) (*state.State, error) {
 
 // The log.
 
-func (s *seat) do(c *command.Command) (command.Result, error) {
+func (s *testNode) do(c *command.Command) (command.Result, error) {
 	f := s.Raft.Apply(command.Append(nil, c), 0)
 	if err := f.Error(); err != nil {
 		return command.Result{}, err
@@ -196,12 +196,12 @@ func (s *seat) do(c *command.Command) (command.Result, error) {
 	return f.Response().(command.Result), nil
 }
 
-func (s *seat) Offer(_ uint64, c *command.Command) bool {
+func (s *testNode) Offer(_ uint64, c *command.Command) bool {
 	_, err := s.do(c)
 	return err == nil
 }
 
-func (s *seat) Decide(ctx context.Context, c *command.Command) bool {
+func (s *testNode) Decide(ctx context.Context, c *command.Command) bool {
 	s.mu.Lock()
 	paused := s.paused
 	s.mu.Unlock()
@@ -217,7 +217,7 @@ func (s *seat) Decide(ctx context.Context, c *command.Command) bool {
 	return err == nil
 }
 
-func (s *seat) Pause(on bool) {
+func (s *testNode) Pause(on bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -229,15 +229,15 @@ func (s *seat) Pause(on bool) {
 	}
 }
 
-func (s *seat) Resume([]Admission) {}
-func (s *seat) Stir()              {}
-func (s *seat) Resting() bool      { return true }
+func (s *testNode) Resume([]Admission) {}
+func (s *testNode) Wake()              {}
+func (s *testNode) Idle() bool         { return true }
 
 // The other members.
 
 // partition cuts a member off, or joins it to the others again.
-func (s *seat) partition(off bool) {
-	for _, other := range s.bench.seats {
+func (s *testNode) partition(off bool) {
+	for _, other := range s.bench.nodes {
 		switch {
 		case other == s:
 		case off:
@@ -255,14 +255,14 @@ func (s *seat) partition(off bool) {
 	}
 }
 
-func (s *seat) cutAt() time.Time {
+func (s *testNode) cutAt() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.cut
 }
 
-func (s *seat) other(id raft.ServerID) (o *seat, cut time.Time) {
-	for _, o = range s.bench.seats {
+func (s *testNode) other(id raft.ServerID) (o *testNode, cut time.Time) {
+	for _, o = range s.bench.nodes {
 		if o.Server == id {
 			if cut = s.cutAt(); cut.IsZero() {
 				cut = o.cutAt()
@@ -273,7 +273,7 @@ func (s *seat) other(id raft.ServerID) (o *seat, cut time.Time) {
 	return nil, time.Time{}
 }
 
-func (s *seat) Call(ctx context.Context, to raft.ServerID, k wire.Kind, payload []byte) ([]byte, error) {
+func (s *testNode) Call(ctx context.Context, to raft.ServerID, k wire.Kind, payload []byte) ([]byte, error) {
 	o, cut := s.other(to)
 	time.Sleep(time.Duration(s.late.Load()))
 	switch {
@@ -290,11 +290,11 @@ func (s *seat) Call(ctx context.Context, to raft.ServerID, k wire.Kind, payload 
 	return nil, transport.ErrNoHandler
 }
 
-func (s *seat) CallAddr(context.Context, string, wire.Kind, []byte) (transport.PeerInfo, []byte, error) {
+func (s *testNode) CallAddr(context.Context, string, wire.Kind, []byte) (transport.PeerInfo, []byte, error) {
 	return transport.PeerInfo{}, nil, transport.ErrNotSent
 }
 
-func (s *seat) Matched(id raft.ServerID) (uint64, time.Duration, bool) {
+func (s *testNode) Matched(id raft.ServerID) (uint64, time.Duration, bool) {
 	o, cut := s.other(id)
 	switch {
 	case o == nil:
@@ -305,18 +305,18 @@ func (s *seat) Matched(id raft.ServerID) (uint64, time.Duration, bool) {
 	return o.Raft.LastIndex(), 0, true
 }
 
-func (s *seat) Progress(raft.ServerID) (witness.Progress, time.Duration) {
+func (s *testNode) Progress(raft.ServerID) (witness.Progress, time.Duration) {
 	return witness.Progress{}, 0
 }
-func (s *seat) Level(raft.ServerID) uint32                     { return 1 }
-func (s *seat) CellID() wire.CellID                            { return wire.CellID{1} }
-func (s *seat) Silence() time.Duration                         { return 3 * testHeartbeat }
-func (s *seat) AwaitRaft(context.Context, raft.ServerID) error { return nil }
+func (s *testNode) Level(raft.ServerID) uint32                     { return 1 }
+func (s *testNode) CellID() wire.CellID                            { return wire.CellID{1} }
+func (s *testNode) Silence() time.Duration                         { return 3 * testHeartbeat }
+func (s *testNode) AwaitRaft(context.Context, raft.ServerID) error { return nil }
 
 // Sessions.
 
 // session opens one that nobody renews.
-func (s *seat) session(lease time.Duration, caching bool) uint64 {
+func (s *testNode) session(lease time.Duration, caching bool) uint64 {
 	t := s.bench.t
 	t.Helper()
 	slot, err := s.do(&command.Command{Kind: command.KindAssignSlot, Node: string(s.Server)})
@@ -335,7 +335,7 @@ func (s *seat) session(lease time.Duration, caching bool) uint64 {
 	return id
 }
 
-func (s *seat) lives(session uint64) bool {
+func (s *testNode) lives(session uint64) bool {
 	_, live := s.root.Load().Session(session)
 	return live
 }

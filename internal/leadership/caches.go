@@ -134,7 +134,7 @@ func (d *caches) with(f func(r *cache.Registry, now time.Duration)) {
 	}
 	d.mu.Unlock()
 	if opened {
-		d.term.node.Log.Stir()
+		d.term.node.Log.Wake()
 	}
 	if len(ready) > 0 {
 		d.term.node.Log.Resume(ready)

@@ -16,7 +16,7 @@ import (
 
 // Without a confirm round that ends well after its receipt no call is granted anything.
 func TestCacheGrantIsConfirmed(t *testing.T) {
-	inCell(t, 1, func(t *testing.T, b *bench, lead *seat) {
+	inCell(t, 1, func(t *testing.T, b *bench, lead *testNode) {
 		term, session := lead.term.Load(), lead.session(sessionLease, true)
 		ask := func(k wire.Kind) error {
 			_, err := term.Cache(t.Context(), "n0", k, &wire.CacheCall{Session: session, Path: "/f"})
@@ -56,7 +56,7 @@ func keeps(t *testing.T, term *Term, member raft.ServerID) *wire.CacheAnswer {
 
 // Who hands over has all members drop what they keep: each says so, or its lease ends. Caching clients need not.
 func TestEmptyMembers(t *testing.T) {
-	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *seat, term *Term) {
+	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		session := lead.session(sessionLease, true)
 		if _, err := term.Cache(t.Context(), "n0", wire.KindCacheFill, &wire.CacheCall{Session: session, Path: "/f"}); err != nil {
 			t.Fatal(err)
@@ -95,7 +95,7 @@ func TestEmptyMembers(t *testing.T) {
 // While leadership is handed over nobody is granted anything, whenever he asked. What was asked before is not kept afterwards
 // either, when the leader stays: the read lease that backs it is over.
 func TestMembersOfRetiredLeader(t *testing.T) {
-	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *seat, term *Term) {
+	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		for _, stays := range []bool{false, true} {
 			held := keeps(t, term, "m1.x")
 			early := make(chan *wire.CacheAnswer)
@@ -127,8 +127,8 @@ func TestMembersOfRetiredLeader(t *testing.T) {
 
 // Without the promises of a majority a member is told what it asks, and may keep nothing.
 func TestMembersNeedReadLease(t *testing.T) {
-	inLeasing(t, 3, func(t *testing.T, b *bench, lead *seat, term *Term) {
-		for _, s := range b.seats {
+	inLeasing(t, 3, func(t *testing.T, b *bench, lead *testNode, term *Term) {
+		for _, s := range b.nodes {
 			if s != lead {
 				if _, err := s.ReadLease.Vote(t.Context()); err != nil { // it is never decided
 					t.Fatal(err)
@@ -145,7 +145,7 @@ func TestMembersNeedReadLease(t *testing.T) {
 
 // Everything that was applied before the registration is at or below the index by which a member takes the entry.
 func TestFillIndexCoversRegistration(t *testing.T) {
-	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *seat, term *Term) {
+	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		for range 10 {
 			if _, err := lead.do(&command.Command{Kind: command.KindSet, Path: "/f"}); err != nil {
 				t.Fatal(err)

@@ -33,7 +33,7 @@ type changer struct {
 	began time.Time // when the term did
 	since time.Time // when its barrier was applied; only for what comes through serve, which is later
 
-	seen   atomic.Pointer[map[raft.ServerID]Pulse] // the last look at the members; never changed
+	seen   atomic.Pointer[map[raft.ServerID]Liveness] // the last look at the members; never changed
 	claims claims
 
 	mu struct {
@@ -90,7 +90,7 @@ func (c *changer) serve(ctx context.Context, q *wire.MemberCall) (*wire.MemberAn
 func (c *changer) answer(state uint8) *wire.MemberAnswer {
 	n := c.term.node
 	a := &wire.MemberAnswer{State: state, Cell: n.Peers.CellID(), Epoch: n.Root().Epoch()}
-	for _, s := range n.machines() {
+	for _, s := range n.nodes() {
 		m := wire.MemberServer{Server: string(s.ID), Addr: string(s.Address), Voter: s.Suffrage == raft.Voter}
 		if s.ID == n.Server {
 			m.Leader, m.Index = true, n.Root().Index()
@@ -138,7 +138,7 @@ func stateOf(s raft.Server) uint8 {
 	return wire.MemberNonvoter
 }
 
-// begin claims the one place for a change. It waits for its turn, but not for so long that a call from another member would
+// begin starts a change; only one is under way at a time. It waits for its turn, but not for so long that a call from another member would
 // end before it is answered: then the error is Busy, and the caller asks again.
 func (c *changer) begin(ctx context.Context, what string) error {
 	patience := time.NewTimer(c.term.node.CallTimeout / 2)
@@ -214,7 +214,7 @@ func (c *changer) change(ctx context.Context, what string, decide func(raft.Conf
 	if err := c.begin(ctx, what); err != nil {
 		return err
 	}
-	if err := c.space(ctx); err != nil {
+	if err := c.awaitOldLeases(ctx); err != nil {
 		c.end()
 		return err
 	}
@@ -228,7 +228,7 @@ func (c *changer) change(ctx context.Context, what string, decide func(raft.Conf
 	}
 	done := make(chan error, 1)
 	if !n.Offer(func() {
-		err := n.Promise(o(n.Raft, n.ElectionTimeout))
+		err := n.AwaitFuture(o(n.Raft, n.ElectionTimeout))
 		c.mu.Lock()
 		c.mu.last = n.Clock.Boot()
 		c.mu.Unlock()
@@ -284,7 +284,7 @@ func (c *changer) add(ctx context.Context, q *wire.MemberCall) (uint8, error) {
 		}
 	}
 	if known && server != "" && server != m.ID { // a fresh disk under the ID of a member
-		has, err := c.succeed(ctx, m, server, q.Addr)
+		has, err := c.replaceDisk(ctx, m, server, q.Addr)
 		if err != nil {
 			return 0, err
 		}
@@ -300,7 +300,7 @@ func (c *changer) add(ctx context.Context, q *wire.MemberCall) (uint8, error) {
 				}
 				return nil, nil
 			}
-			if err := c.room(conf, server, addr, level); err != nil {
+			if err := c.canJoin(conf, server, addr, level); err != nil {
 				return nil, err
 			}
 			c.comes(server, conf)
@@ -312,12 +312,12 @@ func (c *changer) add(ctx context.Context, q *wire.MemberCall) (uint8, error) {
 	case !q.Vote || m.Suffrage == raft.Voter:
 		return stateOf(m), nil
 	}
-	c.claims.beg(m.ID)
+	c.claims.asksForVote(m.ID)
 	return c.promote(ctx, m, n.Fleeting && q.Server != "")
 }
 
-// room judges whether a node that is no member can be one. It holds as long as the change that it is asked for has its place.
-func (c *changer) room(conf raft.Configuration, server raft.ServerID, addr raft.ServerAddress, level uint32) error {
+// canJoin returns why a node cannot become a member, or nil. The answer stays true while the change that asked is under way.
+func (c *changer) canJoin(conf raft.Configuration, server raft.ServerID, addr raft.ServerAddress, level uint32) error {
 	id := transport.NodeID(server)
 	for _, s := range conf.Servers {
 		if rule.Everywhere(string(s.Address)) {
@@ -338,7 +338,7 @@ func (c *changer) room(conf raft.Configuration, server raft.ServerID, addr raft.
 	return nil
 }
 
-// inspect is visit for who needs to know no more than this: fresh means that the node belongs to no cell and waits to be taken in.
+// inspect is visit with a shorter answer. fresh means that the node belongs to no cell and waits to be taken in.
 func (c *changer) inspect(ctx context.Context, id, addr string) (server raft.ServerID, fresh bool, level uint32, err error) {
 	a, level, err := c.visit(ctx, id, addr)
 	return a.Server, a.Joins, level, err
@@ -365,10 +365,10 @@ func (c *changer) visit(ctx context.Context, id, addr string) (a FoundAnswer, le
 	return a, who.Level, nil
 }
 
-// whole reports whether all voters answer. In a cell whose members never come back nobody gets a vote by himself while one is silent:
-// else those that die and are replaced, one after the other, would be a majority of dead voters at last, although most of the nodes
-// never failed.
-func (c *changer) whole(conf raft.Configuration) bool {
+// allVotersAnswer reports whether all voters answer. In a cell whose members never come back no node gets a vote by asking
+// while a voter is silent. Otherwise members that die and are replaced one after the other would end up as a majority of dead voters,
+// although most nodes never failed.
+func (c *changer) allVotersAnswer(conf raft.Configuration) bool {
 	n := c.term.node
 	for _, s := range conf.Servers {
 		if _, silent, ok := n.Peers.Matched(s.ID); s.Suffrage == raft.Voter && s.ID != n.Server && !witness.Is(s.ID) && (!ok || silent > 2*n.HeartbeatTimeout) {
@@ -378,7 +378,7 @@ func (c *changer) whole(conf raft.Configuration) bool {
 	return true
 }
 
-// promote gives a nonvoter its vote once it keeps up: with patient, only when the cell is whole, and until then it stays a nonvoter.
+// promote gives a nonvoter its vote once it keeps up: with patient, only when all voters answer.
 func (c *changer) promote(ctx context.Context, m raft.Server, patient bool) (uint8, error) {
 	if ok, err := c.keepsUp(ctx, m.ID); err != nil || !ok {
 		return wire.MemberNonvoter, err
@@ -391,7 +391,7 @@ func (c *changer) promote(ctx context.Context, m raft.Server, patient bool) (uin
 			return nil, fmt.Errorf("%w: it was removed meanwhile", fault.ErrNotFound)
 		case now.Suffrage == raft.Voter:
 			return nil, nil
-		case patient && !c.whole(conf):
+		case patient && !c.allVotersAnswer(conf):
 			state = wire.MemberNonvoter // it asks again; whoever is silent answers then, or is removed by nextRepair
 			return nil, nil
 		}
@@ -487,7 +487,7 @@ func (c *changer) remove(ctx context.Context, server raft.ServerID) (uint8, erro
 				return nil, nil
 			}
 			if m.Suffrage == raft.Voter {
-				if err := c.spare(conf, server); err != nil {
+				if err := c.canLose(conf, server); err != nil {
 					early = errors.Is(err, fault.ErrNoQuorum) && time.Since(c.since) < n.Peers.Silence()
 					return nil, err
 				}
@@ -507,8 +507,8 @@ func errLastVoter(server raft.ServerID) error {
 	return fmt.Errorf("%w: %s is the last voter; give another member a vote first, or close the node and remove its directory", fault.ErrConflict, transport.NodeID(server))
 }
 
-// spare judges whether the cell can do without a voter: of those that would be left, a majority must answer now.
-func (c *changer) spare(conf raft.Configuration, server raft.ServerID) error {
+// canLose judges whether the cell can do without a voter: of those that would be left, a majority must answer now.
+func (c *changer) canLose(conf raft.Configuration, server raft.ServerID) error {
 	n := c.term.node
 	left, alive, silent := 0, 0, ""
 	for _, s := range conf.Servers {

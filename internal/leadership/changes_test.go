@@ -27,7 +27,7 @@ func announceOf(term *Term, server raft.ServerID, d time.Duration) (*wire.Member
 // A leader that was deposed without knowing it may not know a node that its successor took in. It must not tell that node
 // that it was removed, which would be final.
 func TestOnlyALeaderSaysRemoved(t *testing.T) {
-	inCell(t, 3, func(t *testing.T, _ *bench, lead *seat) {
+	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
 		l := lead.term.Load()
 		if a, err := announceOf(l, "n9.gone", time.Minute); err != nil || a.State != wire.MemberRemoved {
 			t.Fatalf("of a stranger, asked in good order: %+v, %v", a, err)
@@ -41,7 +41,7 @@ func TestOnlyALeaderSaysRemoved(t *testing.T) {
 
 // While a change is under way its outcome is open: a removal may yet be lost with its leader.
 func TestRemovedOnlyWhenCommitted(t *testing.T) {
-	inCell(t, 3, func(t *testing.T, _ *bench, lead *seat) {
+	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
 		l := lead.term.Load()
 		if err := l.changer.begin(t.Context(), "a test"); err != nil {
 			t.Fatal(err)
@@ -61,10 +61,10 @@ func TestRemovedOnlyWhenCommitted(t *testing.T) {
 
 // Who hands over asks the voter what its disk has room for now. What it said before may be old.
 func TestTransferAsksForRoom(t *testing.T) {
-	inCell(t, 3, func(t *testing.T, b *bench, lead *seat) {
-		term, to := lead.term.Load(), b.seats[0]
+	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
+		term, to := lead.term.Load(), b.nodes[0]
 		if to == lead {
-			to = b.seats[1]
+			to = b.nodes[1]
 		}
 		if err := term.confirmer.confirm(t.Context()); err != nil {
 			t.Fatal(err)
@@ -90,11 +90,11 @@ func TestTransferAsksForRoom(t *testing.T) {
 // Who changes members waits for his turn. What was not done when his time is over says what it waited for, and is asked for
 // again by another member.
 func TestChangesTakeTurns(t *testing.T) {
-	inCell(t, 3, func(t *testing.T, b *bench, lead *seat) {
+	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		term := lead.term.Load()
-		gone := b.seats[0]
+		gone := b.nodes[0]
 		if gone == lead {
-			gone = b.seats[1]
+			gone = b.nodes[1]
 		}
 		if err := term.changer.begin(t.Context(), "a test"); err != nil {
 			t.Fatal(err)
@@ -127,9 +127,9 @@ func TestChangesTakeTurns(t *testing.T) {
 
 // A voter dies while another node gets its vote: the round that waits for the dead one ends by the yes of the new one.
 func TestRoundIsJudgedByNewConfiguration(t *testing.T) {
-	inCell(t, 3, func(t *testing.T, b *bench, lead *seat) {
-		var others []*seat
-		for _, s := range b.seats {
+	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
+		var others []*testNode
+		for _, s := range b.nodes {
 			if s != lead {
 				others = append(others, s)
 			}

@@ -10,7 +10,7 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Claim is that of a fresh disk to the place of the member with its ID, as the cell leader sees it.
+// Claim is the request of a fresh disk (an empty data directory) for the place of the member with its ID, as the cell leader sees it.
 type Claim struct {
 	Old    raft.ServerID // the member
 	Wanted bool          // a person wants it to be replaced, so AutoReplace need not pass
@@ -22,7 +22,7 @@ type Claim struct {
 // 0 = never by itself.
 //
 // A cell of three needs two of its members before, during and after.
-func (c Claim) Judge(servers []raft.Server, seen map[raft.ServerID]Pulse, after time.Duration) (in time.Duration, why error) {
+func (c Claim) Judge(servers []raft.Server, seen map[raft.ServerID]Liveness, after time.Duration) (in time.Duration, why error) {
 	id := transport.NodeID(c.Old)
 	left, alive, silent := 0, 0, ""
 	for _, s := range servers {

@@ -11,11 +11,11 @@ import (
 // When a fresh disk gets the place of the member with its ID, and what it waits for otherwise.
 func TestClaim(t *testing.T) {
 	const after = 5 * time.Minute
-	well, dead, away := Pulse{true, time.Hour}, Pulse{false, after}, Pulse{false, after - time.Minute}
+	well, dead, away := Liveness{true, time.Hour}, Liveness{false, after}, Liveness{false, after - time.Minute}
 	for _, c := range []struct {
 		name         string
-		a, b, c      Pulse // c's disk is the old one
-		nonvoter     bool  // c
+		a, b, c      Liveness // c's disk is the old one
+		nonvoter     bool     // c
 		after        time.Duration
 		wanted, back bool
 		in           time.Duration
@@ -36,7 +36,7 @@ func TestClaim(t *testing.T) {
 		if c.nonvoter {
 			servers[2].Suffrage = raft.Nonvoter
 		}
-		seen := map[raft.ServerID]Pulse{"a.x": c.a, "b.x": c.b, "c.x": c.c}
+		seen := map[raft.ServerID]Liveness{"a.x": c.a, "b.x": c.b, "c.x": c.c}
 		in, why := Claim{Old: "c.x", Wanted: c.wanted, Back: c.back}.Judge(servers, seen, c.after)
 		if in != c.in || (why == nil) != (c.text == "") || why != nil && !strings.Contains(why.Error(), c.text) {
 			t.Errorf("%s: in %v, %v, want %v, %q", c.name, in, why, c.in, c.text)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/chubbygo/chubby/internal/life"
 	"github.com/chubbygo/chubby/internal/pace"
 	"github.com/chubbygo/chubby/internal/readlease"
 	"github.com/chubbygo/chubby/internal/transport"
@@ -20,8 +21,8 @@ import (
 // confirmer proves, again and again, that this node still leads its cell.
 //
 // A round asks every voter of the latest configuration "is T your current term?" and ends well when a majority, this
-// node included, has said yes to a question asked after the round began. Whoever joins a round joins one that has not
-// begun, so every yes was said after he came.
+// node included, has said yes to a question asked after the round began. A caller joins a round that has not
+// begun, so every yes was said after the call.
 //
 // Why that proves leadership at the moment of joining: a voter adopts a newer term before it votes in it. Had a leader
 // of a newer term been elected before the round began, a majority would have adopted that term, and would have shared
@@ -100,10 +101,7 @@ func (c *confirmer) join(ctx context.Context, readLease bool) (*round, error) {
 	if r == nil {
 		r = &round{quorum: make(chan struct{}), done: make(chan struct{})}
 		c.mu.next = r
-		select {
-		case c.wake <- struct{}{}:
-		default:
-		}
+		life.Wake(c.wake)
 	}
 	r.readLease = r.readLease || readLease
 	c.mu.Unlock()
@@ -159,7 +157,7 @@ func (c *confirmer) begin() *round {
 	r.number = c.mu.number
 	c.mu.leased = c.mu.leased || r.readLease
 	c.mu.Unlock()
-	// Before the look at the configuration, and truced before both: see changer.space.
+	// Before the look at the configuration, and mu.leased is set before both: see changer.awaitOldLeases.
 	r.started = c.term.node.Clock.Boot()
 	voters := c.term.node.voters()
 	c.mu.Lock()
@@ -189,10 +187,7 @@ func (c *confirmer) wakeLocked(id raft.ServerID) {
 		c.mu.peers[id] = peer
 		c.term.wg.Go(func() { c.ask(peer) })
 	}
-	select {
-	case peer.wake <- struct{}{}:
-	default:
-	}
+	life.Wake(peer.wake)
 }
 
 // await waits until a majority has said yes, or until the term ends. A round that takes longer than a healthy one is counted
@@ -213,7 +208,7 @@ func (c *confirmer) await(r *round) {
 }
 
 // recount judges a round by the configuration as it is now, if that has changed since the round began. Without it a voter that
-// died while another node got its vote would hold up the round, and all later ones, although a majority answers.
+// died while another node got its vote would delay the round, and all later ones, although a majority answers.
 //
 // The proof stays what it was. Raft changes one voter at a time, and begins a change only after the last one was committed. A
 // later leader that was elected before the round began has adopted its term on a majority of its own configuration, and this
@@ -274,7 +269,7 @@ func (c *confirmer) ask(p *confirmPeer) {
 				break // nothing to ask until the next round begins
 			}
 			ctx, cancel := context.WithTimeout(c.term.ctx, n.HeartbeatTimeout)
-			left, readLease, err := c.question(ctx, p.id, r)
+			left, readLease, err := c.askOnce(ctx, p.id, r)
 			cancel()
 			if err == nil {
 				p.room.Store(int32(left))
@@ -295,9 +290,9 @@ func (c *confirmer) ask(p *confirmPeer) {
 	}
 }
 
-// question asks a voter once. Without an error its term is still this one, and left is what its disk has room for. For a round
+// askOnce asks a voter once. Without an error its term is still this one, and left is what its disk has room for. For a round
 // that wants read leases it asks for one as well.
-func (c *confirmer) question(ctx context.Context, id raft.ServerID, r *round) (left wire.Room, readLease bool, err error) {
+func (c *confirmer) askOnce(ctx context.Context, id raft.ServerID, r *round) (left wire.Room, readLease bool, err error) {
 	kind, payload := wire.KindConfirm, binary.LittleEndian.AppendUint64(nil, c.term.number)
 	if r != nil && r.readLease {
 		kind, payload = wire.KindReadLease, wire.AppendReadLease(nil, &wire.ReadLease{Term: c.term.number, For: c.readLeaseTime(), Round: r.number})

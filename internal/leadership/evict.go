@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby/internal/wire"
 )
 
-// An operator takes a session from whoever has it, to free the locks of a program that hangs. The leader does not end the session: it
-// keeps it alive no longer, and lets its lease run out.
+// An operator evicts a session to free the locks of a program that hangs. The leader does not end the session at once: it stops
+// renewing the session, and lets its lease run out.
 //
 // # Why two holders never overlap
 //

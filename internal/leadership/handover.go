@@ -37,14 +37,14 @@ func (t *Term) HandOver(ctx context.Context, to raft.ServerID, least wire.Room) 
 	if err != nil {
 		return err
 	}
-	if left, _, err := t.confirmer.question(bounded, target.ID, nil); err != nil {
+	if left, _, err := t.confirmer.askOnce(bounded, target.ID, nil); err != nil {
 		return fmt.Errorf("%w: %s does not answer: %w", fault.ErrConflict, transport.NodeID(target.ID), err)
 	} else if left > least {
 		return fmt.Errorf("%w: the disk of %s has less free than its Limits.MinFreeDisk", fault.ErrNoSpace, transport.NodeID(target.ID))
 	}
 	n.Log.Pause(true)
 	defer n.Log.Pause(false)
-	for !n.Log.Resting() {
+	for !n.Log.Idle() {
 		if err := n.Pause(bounded, pace.Retry/4); err != nil {
 			return fmt.Errorf("%w: the last entries are not committed in time", fault.ErrNoQuorum)
 		}
@@ -54,7 +54,7 @@ func (t *Term) HandOver(ctx context.Context, to raft.ServerID, least wire.Room) 
 	}
 	resume := t.retire(bounded, target.ID)
 	ended := make(chan error, 1)
-	if !n.Spawn(func() { ended <- n.Promise(n.Raft.LeadershipTransferToServer(target.ID, target.Address)) }) {
+	if !n.Spawn(func() { ended <- n.AwaitFuture(n.Raft.LeadershipTransferToServer(target.ID, target.Address)) }) {
 		resume()
 		return transport.ErrNotLeader
 	}
@@ -120,7 +120,7 @@ func (t *Term) successor(fit func(raft.ServerID) bool) (best raft.Server) {
 	n := t.node
 	var most uint64
 	roomy, stays := false, false
-	for _, s := range n.machines() {
+	for _, s := range n.nodes() {
 		if s.ID == n.Server || s.Suffrage != raft.Voter || fit != nil && !fit(s.ID) {
 			continue
 		}
@@ -142,8 +142,8 @@ const (
 	roomPause = 5 * time.Second        // before leadership is offered again to a voter that did not take it
 )
 
-// makeRoom sees to it that the cell is led by a node whose disk has room, if there is one, until the term ends.
-func (t *Term) makeRoom() {
+// avoidFullDisk hands leadership to a voter whose disk has room when this node's disk has none. It runs until the term ends.
+func (t *Term) avoidFullDisk() {
 	n := t.node
 	tick := time.NewTicker(pace.Together(roomEvery))
 	defer tick.Stop()

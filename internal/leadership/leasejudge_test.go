@@ -15,19 +15,19 @@ import (
 // leaseBench is a leader's leases without the goroutines that drive them: the test says when a confirm round is run and when a
 // tick comes. The cell's own term judges nothing in the time that the tests take.
 type leaseBench struct {
-	t    *testing.T
-	seat *seat
-	term *Term
-	s    *leases
-	id   uint64
-	lock state.HoldID // with a MaxHold, so that there is something of each kind to judge
+	t        *testing.T
+	testNode *testNode
+	term     *Term
+	s        *leases
+	id       uint64
+	lock     state.HoldID // with a MaxHold, so that there is something of each kind to judge
 }
 
 // onLeases runs f on a bench of its own.
 func onLeases(t *testing.T, f func(t *testing.T, b *leaseBench)) {
 	t.Helper()
-	inCell(t, 1, func(t *testing.T, _ *bench, lead *seat) {
-		b := &leaseBench{t: t, seat: lead, term: New(lead.Node, lead.term.Load().number), id: lead.session(time.Hour, false)}
+	inCell(t, 1, func(t *testing.T, _ *bench, lead *testNode) {
+		b := &leaseBench{t: t, testNode: lead, term: New(lead.Node, lead.term.Load().number), id: lead.session(time.Hour, false)}
 		t.Cleanup(b.term.End)
 		r, err := lead.do(&command.Command{
 			Kind: command.KindLock, Session: b.id, Seq: 1, Principal: "n0", Path: "/l", Mode: fence.Exclusive, Hold: uint64((24 * time.Hour).Milliseconds()),
@@ -52,12 +52,12 @@ func (b *leaseBench) confirm() {
 }
 
 func (b *leaseBench) lives() bool {
-	_, live := b.seat.root.Load().Session(b.id)
+	_, live := b.testNode.root.Load().Session(b.id)
 	return live
 }
 
 func (b *leaseBench) held() bool {
-	_, held := b.seat.root.Load().MaxHold(b.hold())
+	_, held := b.testNode.root.Load().MaxHold(b.hold())
 	return held
 }
 
@@ -66,9 +66,9 @@ func (b *leaseBench) held() bool {
 // would have stopped answering KeepAlives for it.)
 func TestExpiryNeedsConfirmation(t *testing.T) {
 	onLeases(t, func(t *testing.T, b *leaseBench) {
-		before := b.seat.Raft.CommitIndex()
+		before := b.testNode.Raft.CommitIndex()
 		done := make(chan struct{})
-		now := b.seat.clock.Mono()
+		now := b.testNode.clock.Mono()
 		go func() { b.s.expire(now); close(done) }()
 		held := make(chan struct{})
 		go func() { b.s.endHolds(now); close(held) }()
@@ -76,7 +76,7 @@ func TestExpiryNeedsConfirmation(t *testing.T) {
 		b.s.mu.Lock()
 		marked := len(b.s.mu.ending)
 		b.s.mu.Unlock()
-		if marked != 0 || !b.lives() || !b.held() || b.seat.Raft.CommitIndex() != before {
+		if marked != 0 || !b.lives() || !b.held() || b.testNode.Raft.CommitIndex() != before {
 			t.Fatalf("decided without proof of leadership: %d marked, session lives: %v, lock held: %v", marked, b.lives(), b.held())
 		}
 		b.confirm()
@@ -94,7 +94,7 @@ func TestKeepAlivePutsExpiryOff(t *testing.T) {
 		onLeases(t, func(t *testing.T, b *leaseBench) {
 			answer, done := make(chan []byte, 1), make(chan struct{})
 			expire := func() {
-				go func() { b.s.expire(b.seat.clock.Mono()); close(done) }()
+				go func() { b.s.expire(b.testNode.clock.Mono()); close(done) }()
 				synctest.Wait()
 			}
 			if expireFirst {
@@ -152,7 +152,7 @@ func TestAcknowledgement(t *testing.T) {
 			}
 			return a[0]
 		}
-		received := b.seat.clock.Mono()
+		received := b.testNode.clock.Mono()
 		b.s.mu.now = received // the bench has no ticks
 		if a := ack(b.hold()); a != wire.RenewAlive {
 			t.Errorf("answered %d", a)

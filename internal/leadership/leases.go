@@ -8,14 +8,18 @@ import (
 
 	"github.com/chubbygo/chubby/internal/command"
 	"github.com/chubbygo/chubby/internal/lease"
+	"github.com/chubbygo/chubby/internal/life"
 	"github.com/chubbygo/chubby/internal/pace"
 	"github.com/chubbygo/chubby/internal/state"
 	"github.com/chubbygo/chubby/internal/wire"
 )
 
-// leases is the cell leader's side of sessions: it counts their leases, answers KeepAlives, and proposes the expiry of
-// sessions that were silent for too long and the end of lock-delays and of holdings that reached their MaxHold. What it
-// decides becomes true through the log, and only in this term.
+// leases is the cell leader's side of sessions and lock-delays: it counts leases, answers KeepAlives, and proposes the expiry
+// of silent sessions, the end of lock-delays, and the end of grants that reached their MaxHold. Its decisions take effect through the log,
+// and only in this term.
+//
+// The length of a lock-delay is in the replicated state (state.State.Delays). Its deadline is only here, in mu.delays, so a new leader
+// counts the whole delay again.
 //
 // Deciding an expiry and answering a KeepAlive exclude each other: both happen under mu, a session is marked as ending
 // before its expiry is offered, and none is marked while a KeepAlive for it is between receipt and answer. So a client is
@@ -139,14 +143,11 @@ func (s *leases) tick() {
 		s.mu.holds.Shift(late)
 		s.mu.now = now
 		s.mu.Unlock()
-		select {
-		case s.ticked <- struct{}{}:
-		default:
-		}
+		life.Wake(s.ticked)
 	}
 }
 
-// counted gives from when a lease runs that begins at t. If this process stood still since the last tick, the next one
+// counted gives the time from which a lease counts that begins at t. If this process stood still since the last tick, the next one
 // moves every deadline by that time, also those that were set after it: they must not have it in them already, or a client
 // that is heard once more before it dies keeps its locks for as long as the leader slept. What is left is later than t by a
 // few ticks at most, and never earlier. Called with mu held.

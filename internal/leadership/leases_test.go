@@ -10,7 +10,7 @@ import (
 
 // A leader that stood still may not have heard what it should have: no deadline passes while it does.
 func TestStalledLeaderEndsNoSession(t *testing.T) {
-	inCell(t, 1, func(t *testing.T, _ *bench, n *seat) {
+	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		id := n.session(sessionLease, false)
 		time.Sleep(sessionLease / 2)
 		n.clock.Jump(time.Hour)
@@ -27,7 +27,7 @@ func TestStalledLeaderEndsNoSession(t *testing.T) {
 
 // A client that is heard as soon as its leader wakes, and then no more, has its lease and not the leader's sleep with it.
 func TestSleepIsNoLease(t *testing.T) {
-	inCell(t, 1, func(t *testing.T, _ *bench, n *seat) {
+	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		opened := n.session(sessionLease, false)
 		n.clock.Jump(time.Hour)
 		s := n.term.Load().leases
@@ -51,7 +51,7 @@ func TestSleepIsNoLease(t *testing.T) {
 
 // While the leader's disk hangs it refuses KeepAlives: that time counts for nobody.
 func TestHangingDiskEndsNoSession(t *testing.T) {
-	inCell(t, 1, func(t *testing.T, _ *bench, n *seat) {
+	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		const lease = 2 * time.Second
 		id := n.session(lease, false)
 		n.stalled.Store(true)
@@ -71,7 +71,7 @@ func TestHangingDiskEndsNoSession(t *testing.T) {
 // What the leader waits for by its own decision, rounds and commits, is no stall: however many sessions end on a slow
 // disk, the others' deadlines stay where they are.
 func TestSlowDecisionsAreNoStall(t *testing.T) {
-	inCell(t, 1, func(t *testing.T, _ *bench, n *seat) {
+	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		const slow = 150 * time.Millisecond
 		n.slow.Store(int64(slow))
 		const long = 6 * time.Second
@@ -95,7 +95,7 @@ func TestSlowDecisionsAreNoStall(t *testing.T) {
 // A KeepAlive that was received postpones the end of its session until it is answered, and not that of others: where
 // thousands of clients are, there is always one.
 func TestNoExpiryWhileKeepAliveWaits(t *testing.T) {
-	inCell(t, 1, func(t *testing.T, _ *bench, n *seat) {
+	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		s := n.term.Load().leases
 		id := n.session(sessionLease, false)
 		for _, waits := range []uint64{id, id + 1} {
@@ -114,7 +114,7 @@ func TestNoExpiryWhileKeepAliveWaits(t *testing.T) {
 // It stays so when the term ends first: the entry may be executed all the same, and a KeepAlive whose confirm round
 // ended in time may come to its answer late.
 func TestEndingSessionIsNotRenewed(t *testing.T) {
-	inCell(t, 1, func(t *testing.T, _ *bench, n *seat) {
+	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		id := n.session(sessionLease, false)
 		answer := func(l *Term) byte {
 			t.Helper()

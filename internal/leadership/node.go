@@ -19,7 +19,7 @@ import (
 	"github.com/chubbygo/chubby/internal/witness"
 )
 
-// Node is what the terms of one node work by, and what they work with. It is set before the first and not changed.
+// Node is what a term needs of the node that it runs on. It is set before the first term and not changed.
 // Functions may be called concurrently.
 type Node struct {
 	*life.Group
@@ -43,8 +43,8 @@ type Node struct {
 
 	Witness *witness.Voter // nil = this node has none
 
-	// Promise waits for one of raft's futures, and never for ever.
-	Promise func(raft.Future) error
+	// AwaitFuture waits for one of raft's futures, and never for ever.
+	AwaitFuture func(raft.Future) error
 	// Root gives the state that is applied here.
 	Root func() *state.State
 	// At waits until everything up to an index is applied here, and gives a state that has it.
@@ -55,7 +55,7 @@ type Node struct {
 	Room func() wire.Room
 	// Refused is told that a limit has had a call refused.
 	Refused func()
-	// Stalled reports whether the disk has kept a write for so long that this node should not lead.
+	// Stalled reports whether a write to the disk is taking so long that this node should not lead.
 	Stalled func() bool
 	// Leaves reports whether a voter has said that it is about to end.
 	Leaves func(raft.ServerID) bool
@@ -63,20 +63,20 @@ type Node struct {
 
 // Log is the way of commands into the log, on the node that leads. None of its methods but Offer and Decide waits for anything.
 type Log interface {
-	// Offer brings a command that touches nothing of any client's into the log in term, past everything that waits, and reports
-	// whether it was executed here.
+	// Offer brings a command into the log in term, past everything that waits. The command must change nothing that clients cache.
+	// Offer reports whether it was executed here.
 	Offer(term uint64, c *command.Command) bool
 	// Decide brings a decision of the leader's own into the log, ahead of what callers write, and reports whether the state
 	// machine answered it before ctx ended. If not it may be executed yet.
 	Decide(ctx context.Context, c *command.Command) bool
 	// Resume is told of commands that need not wait any longer.
 	Resume(ready []Admission)
-	// Stir is told that the term may be Open by now.
-	Stir()
+	// Wake makes the queue look again whether the term is Open.
+	Wake()
 	// Pause has everything that is not on its way yet wait, or lets it go on.
 	Pause(on bool)
-	// Resting reports whether nothing is on its way.
-	Resting() bool
+	// Idle reports whether nothing is on its way.
+	Idle() bool
 }
 
 // Peers is the way to the other members. *transport.Transport is one, and has the comments.

@@ -56,7 +56,7 @@ func (t *Term) raiseOnce() bool {
 func (t *Term) lowest() uint32 {
 	n := t.node
 	level := n.Level
-	for _, s := range n.machines() {
+	for _, s := range n.nodes() {
 		if s.ID == n.Server {
 			continue
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/chubbygo/chubby/internal/level"
+	"github.com/chubbygo/chubby/internal/life"
 	"github.com/chubbygo/chubby/internal/readlease"
 	"github.com/chubbygo/chubby/internal/wire"
 )
@@ -25,10 +26,7 @@ func (t *Term) LocalIndex(ctx context.Context) (uint64, error) {
 	left := time.Duration(t.leased.Load()) - t.node.Clock.Boot()
 	if left > 0 {
 		if left < lease/2 { // so that one who reads on and on never waits
-			select {
-			case t.renew <- struct{}{}:
-			default:
-			}
+			life.Wake(t.renew)
 		}
 		return index, nil
 	}
@@ -126,9 +124,9 @@ func follows(r *raft.Raft) bool {
 	return leader != ""
 }
 
-// space keeps two changes of members so far apart that no lease is left from before the first when the second is offered:
+// awaitOldLeases delays a change of members until no read lease is left from before the previous change:
 // majorities of configurations that are one change apart share a voter, those of others need not.
-func (c *changer) space(ctx context.Context) error {
+func (c *changer) awaitOldLeases(ctx context.Context) error {
 	n := c.term.node
 	c.term.confirmer.mu.Lock()
 	leased := c.term.confirmer.mu.leased

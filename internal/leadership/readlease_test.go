@@ -18,9 +18,9 @@ import (
 )
 
 // inLeasing is inCell with a cell whose members promise read leases.
-func inLeasing(t *testing.T, n int, f func(t *testing.T, b *bench, lead *seat, term *Term)) {
+func inLeasing(t *testing.T, n int, f func(t *testing.T, b *bench, lead *testNode, term *Term)) {
 	t.Helper()
-	inCell(t, n, func(t *testing.T, b *bench, lead *seat) {
+	inCell(t, n, func(t *testing.T, b *bench, lead *testNode) {
 		if _, err := lead.do(&command.Command{Kind: command.KindRaiseLevel, Term: lead.Raft.CurrentTerm(), Level: level.LocalReads}); err != nil {
 			t.Fatal(err)
 		}
@@ -42,7 +42,7 @@ func (c clockThat) Boot() time.Duration {
 }
 
 func TestAnswerReadLease(t *testing.T) {
-	inCell(t, 3, func(t *testing.T, b *bench, lead *seat) {
+	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		term := lead.Raft.CurrentTerm()
 		ask := func(tr *readlease.Voter, q wire.ReadLease) byte {
 			answer, err := AnswerReadLease(lead.Raft, tr, wire.RoomLow, wire.AppendReadLease(nil, &q))
@@ -75,8 +75,8 @@ func TestAnswerReadLease(t *testing.T) {
 			t.Errorf("a question of one byte: %v", err)
 		}
 		// A vote is given just before the promise. Whoever asks must hear of its term.
-		var other *seat
-		for _, s := range b.seats {
+		var other *testNode
+		for _, s := range b.nodes {
 			if s != lead {
 				other = s
 			}
@@ -96,9 +96,9 @@ func TestAnswerReadLease(t *testing.T) {
 // A voter that has given its leader up, and has not voted yet, is of the same term and promises nothing more. Nor does a leader ask while
 // its disk hangs. So whoever replaces it waits for no read lease.
 func TestNoReadLeaseForALeaderThatIsGivenUp(t *testing.T) {
-	inLeasing(t, 3, func(t *testing.T, b *bench, lead *seat, term *Term) {
-		var voter *seat
-		for _, s := range b.seats {
+	inLeasing(t, 3, func(t *testing.T, b *bench, lead *testNode, term *Term) {
+		var voter *testNode
+		for _, s := range b.nodes {
 			if s != lead {
 				voter = s
 			}
@@ -129,7 +129,7 @@ func TestNoReadLeaseForALeaderThatIsGivenUp(t *testing.T) {
 
 // A lease comes with the promises of a majority, counts from before they were asked, and is renewed while it is used.
 func TestLease(t *testing.T) {
-	inLeasing(t, 3, func(t *testing.T, b *bench, lead *seat, term *Term) {
+	inLeasing(t, 3, func(t *testing.T, b *bench, lead *testNode, term *Term) {
 		read := func(want error) {
 			t.Helper()
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -151,7 +151,7 @@ func TestLease(t *testing.T) {
 		if got := term.lease(); got < readlease.Lease(testHeartbeat)-time.Millisecond {
 			t.Errorf("it has %v left and was not renewed", got)
 		}
-		for _, s := range b.seats {
+		for _, s := range b.nodes {
 			if s != lead {
 				s.partition(true)
 			}
@@ -165,13 +165,13 @@ func TestLease(t *testing.T) {
 
 // Voters that decide a vote, or know nothing of read leases, confirm the term all the same.
 func TestNoLease(t *testing.T) {
-	inCell(t, 3, func(t *testing.T, _ *bench, lead *seat) {
+	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
 		if _, err := lead.term.Load().LocalIndex(t.Context()); err != nil || lead.term.Load().lease() > 0 {
 			t.Errorf("a lease in a cell of an older release, %v", err)
 		}
 	})
-	inLeasing(t, 3, func(t *testing.T, b *bench, lead *seat, term *Term) {
-		for _, s := range b.seats {
+	inLeasing(t, 3, func(t *testing.T, b *bench, lead *testNode, term *Term) {
+		for _, s := range b.nodes {
 			if s != lead {
 				if _, err := s.ReadLease.Vote(t.Context()); err != nil { // it is never decided
 					t.Fatal(err)
@@ -186,7 +186,7 @@ func TestNoLease(t *testing.T) {
 
 // Who is about to hand over has no lease, gets none, and leaves the voters free. Who stays has one again.
 func TestRetire(t *testing.T) {
-	inLeasing(t, 3, func(t *testing.T, b *bench, lead *seat, term *Term) {
+	inLeasing(t, 3, func(t *testing.T, b *bench, lead *testNode, term *Term) {
 		read := func() {
 			t.Helper()
 			if _, err := term.LocalIndex(t.Context()); err != nil {
@@ -194,13 +194,13 @@ func TestRetire(t *testing.T) {
 			}
 		}
 		read()
-		successor := b.seats[0]
+		successor := b.nodes[0]
 		if successor == lead {
-			successor = b.seats[1]
+			successor = b.nodes[1]
 		}
 		resume := term.retire(t.Context(), successor.Server)
 		start := time.Now()
-		for _, s := range []*seat{lead, successor} {
+		for _, s := range []*testNode{lead, successor} {
 			if err := s.ReadLease.Wait(t.Context()); err != nil || time.Since(start) > 0 {
 				t.Errorf("%s: votes wait %v, %v", s.Server, time.Since(start), err)
 			}
@@ -217,7 +217,7 @@ func TestRetire(t *testing.T) {
 
 // Two changes of members are so far apart that no lease is left from before the first.
 func TestChangesKeepApart(t *testing.T) {
-	inLeasing(t, 5, func(t *testing.T, b *bench, lead *seat, term *Term) {
+	inLeasing(t, 5, func(t *testing.T, b *bench, lead *testNode, term *Term) {
 		change := func() time.Duration {
 			t.Helper()
 			start := time.Now()

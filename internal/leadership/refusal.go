@@ -16,7 +16,7 @@ type Refusal struct {
 // Refusals says what a leader with these limits refuses, and why, in the words of people: Entry.Admit refuses the same. That one
 // directory has as many entries as it may is not among them, because it says nothing of other calls. free is what the disk has left.
 func Refusals(most *rule.Limits, root *state.State, room wire.Room, free int64) (list []Refusal) {
-	l, counts := judge(most, root, room), root.Counts()
+	l, counts := limitsOf(most, root, room), root.Counts()
 	if !l.reached {
 		return nil
 	}

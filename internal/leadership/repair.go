@@ -14,8 +14,8 @@ import (
 // step by step, and nextRepair decides on each afresh, by the configuration and by what this leader has seen. Nothing else
 // is remembered, so that a leader who finds the work half done goes on where it stands.
 
-// Pulse is what a leader has seen of a member, in its own term.
-type Pulse struct {
+// Liveness is what a leader has seen of a member, in its own term.
+type Liveness struct {
 	Answers bool
 	Lasts   time.Duration // for how long that has been so, while a majority answered
 }
@@ -40,9 +40,9 @@ func (r repair) String() string {
 // come back and help. An even number bears no more failures than the odd one below it. So there the dead one goes, also
 // when nobody took its place.
 //
-// Fleeting members never come back. So each that is dead goes, with or without a vote, and whoever waits gets his vote by asking for it,
-// while all voters answer (see changer.whole).
-func nextRepair(servers []raft.Server, seen map[raft.ServerID]Pulse, after time.Duration, fleeting bool) repair {
+// Fleeting members never come back. So each that is dead goes, with or without a vote, and whoever waits gets its vote by asking for it,
+// while all voters answer (see changer.allVotersAnswer).
+func nextRepair(servers []raft.Server, seen map[raft.ServerID]Liveness, after time.Duration, fleeting bool) repair {
 	voters, alive := 0, 0
 	var dead, spare raft.ServerID
 	for _, s := range servers {
@@ -73,21 +73,21 @@ func nextRepair(servers []raft.Server, seen map[raft.ServerID]Pulse, after time.
 	return repair{}
 }
 
-// watchman looks at the members for one term. It belongs to one goroutine.
-type watchman struct {
+// repairer watches which members answer, and replaces dead ones, for one term. It belongs to one goroutine.
+type repairer struct {
 	term *Term
-	seen map[raft.ServerID]Pulse
+	seen map[raft.ServerID]Liveness
 }
 
 // look notes who has answered lately, passed after the last look, and reports whether it saw anything. When most voters are
 // silent it is this node that was away or is cut off, and that says nothing of the others.
-func (w *watchman) look(passed time.Duration) bool {
+func (w *repairer) look(passed time.Duration) bool {
 	n := w.term.node
-	seen := make(map[raft.ServerID]Pulse)
+	seen := make(map[raft.ServerID]Liveness)
 	voters, alive := 0, 0
 	for _, s := range n.configuration().Servers {
 		_, silent, ok := n.Peers.Matched(s.ID)
-		now := Pulse{Answers: s.ID == n.Server || ok && silent < 2*n.HeartbeatTimeout}
+		now := Liveness{Answers: s.ID == n.Server || ok && silent < 2*n.HeartbeatTimeout}
 		if before, known := w.seen[s.ID]; known && before.Answers == now.Answers {
 			now.Lasts = before.Lasts + passed
 		}
@@ -108,7 +108,7 @@ func (w *watchman) look(passed time.Duration) bool {
 }
 
 // next is the next step by what was seen last.
-func (w *watchman) next(c raft.Configuration) repair {
+func (w *repairer) next(c raft.Configuration) repair {
 	return nextRepair(c.Servers, w.term.changer.claims.without(w.seen), w.term.node.AutoReplace, w.term.node.Fleeting)
 }
 
@@ -117,7 +117,7 @@ func (w *watchman) next(c raft.Configuration) repair {
 func (t *Term) repair() {
 	n := t.node
 	every := n.HeartbeatTimeout
-	w := &watchman{term: t}
+	w := &repairer{term: t}
 	ticks := make(chan struct{}, 1)
 	for {
 		stop := n.Clock.AfterFunc(pace.Together(every), func() { ticks <- struct{}{} }) // cap 1, one timer at a time
@@ -139,7 +139,7 @@ func (t *Term) repair() {
 }
 
 // mend takes one step, unless it is not the next one any more when its turn comes.
-func (w *watchman) mend(r repair) error {
+func (w *repairer) mend(r repair) error {
 	c := w.term.changer
 	if r.vote {
 		steady, err := c.keepsUp(w.term.ctx, r.server)
@@ -148,7 +148,7 @@ func (w *watchman) mend(r repair) error {
 		}
 		if !steady {
 			w.seen = maps.Clone(w.seen)
-			w.seen[r.server] = Pulse{Answers: true} // it does not keep up; the next one may, and this one begins anew
+			w.seen[r.server] = Liveness{Answers: true} // it does not keep up; the next one may, and this one begins anew
 			return nil
 		}
 	}

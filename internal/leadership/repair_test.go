@@ -18,21 +18,21 @@ func TestNextRepair(t *testing.T) {
 	kinds := []struct {
 		name  string
 		voter bool
-		pulse Pulse
+		pulse Liveness
 	}{
-		{"well", true, Pulse{true, time.Hour}}, // the leader is one of these
-		{"back", true, Pulse{true, 0}},         // was away until now
-		{"away", true, Pulse{false, after - 1}},
-		{"dead", true, Pulse{false, after}},
-		{"older", true, Pulse{false, 2 * after}}, // longer dead
-		{"waits", false, Pulse{true, after}},
-		{"fresh", false, Pulse{true, after - 1}},
-		{"lost", false, Pulse{false, time.Hour}},
+		{"well", true, Liveness{true, time.Hour}}, // the leader is one of these
+		{"back", true, Liveness{true, 0}},         // was away until now
+		{"away", true, Liveness{false, after - 1}},
+		{"dead", true, Liveness{false, after}},
+		{"older", true, Liveness{false, 2 * after}}, // longer dead
+		{"waits", false, Liveness{true, after}},
+		{"fresh", false, Liveness{true, after - 1}},
+		{"lost", false, Liveness{false, time.Hour}},
 	}
 	cells, steps := 0, 0
 	walk := func(count []int) {
 		var servers []raft.Server
-		seen := make(map[raft.ServerID]Pulse)
+		seen := make(map[raft.ServerID]Liveness)
 		for k, n := range count {
 			for i := range n {
 				s := raft.Server{ID: raft.ServerID(fmt.Sprint(kinds[k].name, i, ".x")), Suffrage: raft.Nonvoter}
@@ -62,25 +62,25 @@ func TestNextRepair(t *testing.T) {
 			return
 		}
 		majority := func(n int) int { return n/2 + 1 }
-		story := fmt.Sprint(count)
+		history := fmt.Sprint(count)
 		cells++
 		for {
 			voters, alive, dead, waiting := tally()
 			r := nextRepair(servers, seen, after, false)
 			if r == (repair{}) {
 				if dead > 0 && alive >= majority(voters) && (waiting > 0 || voters%2 == 0) {
-					t.Fatalf("%s: %d of %d voters stay dead, %d wait", story, dead, voters, waiting)
+					t.Fatalf("%s: %d of %d voters stay dead, %d wait", history, dead, voters, waiting)
 				}
 				return
 			}
 			steps++
-			story += ", " + r.String()
+			history += ", " + r.String()
 			if alive < majority(voters) || dead == 0 {
-				t.Fatalf("%s: with %d of %d alive, %d dead", story, alive, voters, dead)
+				t.Fatalf("%s: with %d of %d alive, %d dead", history, alive, voters, dead)
 			}
 			i := slices.IndexFunc(servers, func(s raft.Server) bool { return s.ID == r.server })
 			if m := seen[r.server]; m.Lasts < after || m.Answers != r.vote || r.vote == (servers[i].Suffrage == raft.Voter) {
-				t.Fatalf("%s: that one is %+v", story, m)
+				t.Fatalf("%s: that one is %+v", history, m)
 			}
 			if r.vote {
 				servers[i].Suffrage = raft.Voter
@@ -89,10 +89,10 @@ func TestNextRepair(t *testing.T) {
 			}
 			nowVoters, nowAlive, _, _ := tally()
 			if spare, now := alive-majority(voters), nowAlive-majority(nowVoters); now < 0 || now < spare {
-				t.Fatalf("%s: %d of the living could be lost, now %d", story, spare, now)
+				t.Fatalf("%s: %d of the living could be lost, now %d", history, spare, now)
 			}
 			if bears, now := voters-majority(voters), nowVoters-majority(nowVoters); now < bears {
-				t.Fatalf("%s: with all of them up, %d could be lost, now %d", story, bears, now)
+				t.Fatalf("%s: with all of them up, %d could be lost, now %d", history, bears, now)
 			}
 		}
 	}
@@ -124,7 +124,7 @@ func TestNextRepair(t *testing.T) {
 // Who has been dead for longer goes first, and of those who wait the one that has answered for longer gets the vote.
 func TestNextRepairChooses(t *testing.T) {
 	servers := []raft.Server{{ID: "a.1"}, {ID: "b.1"}, {ID: "c.1"}, {ID: "d.1"}, {ID: "e.1"}, {ID: "f.1", Suffrage: raft.Nonvoter}, {ID: "g.1", Suffrage: raft.Nonvoter}}
-	seen := map[raft.ServerID]Pulse{
+	seen := map[raft.ServerID]Liveness{
 		"a.1": {true, 9}, "b.1": {true, 9}, "c.1": {true, 9}, "d.1": {false, 5}, "e.1": {false, 6}, "f.1": {true, 6}, "g.1": {true, 7},
 	}
 	for _, want := range []string{"vote of g", "removing e", "vote of f", "removing d"} {
@@ -144,16 +144,16 @@ func TestNextRepairChooses(t *testing.T) {
 func TestNextRepairOfFleeting(t *testing.T) {
 	servers := []raft.Server{{ID: "a.1"}, {ID: "b.1"}, {ID: "c.1"}, {ID: "d.1", Suffrage: raft.Nonvoter}, {ID: "e.1", Suffrage: raft.Nonvoter}}
 	for _, c := range []struct {
-		seen [5]Pulse
+		seen [5]Liveness
 		want repair
 	}{
-		{[5]Pulse{{true, 9}, {true, 9}, {true, 9}, {true, 9}, {true, 9}}, repair{}},
-		{[5]Pulse{{true, 9}, {true, 9}, {false, 5}, {true, 9}, {true, 9}}, repair{server: "c.1"}},
-		{[5]Pulse{{true, 9}, {true, 9}, {false, 4}, {true, 9}, {true, 9}}, repair{}},
-		{[5]Pulse{{true, 9}, {true, 9}, {true, 9}, {false, 5}, {false, 6}}, repair{server: "e.1"}},
-		{[5]Pulse{{true, 9}, {false, 9}, {false, 9}, {true, 9}, {false, 9}}, repair{}},
+		{[5]Liveness{{true, 9}, {true, 9}, {true, 9}, {true, 9}, {true, 9}}, repair{}},
+		{[5]Liveness{{true, 9}, {true, 9}, {false, 5}, {true, 9}, {true, 9}}, repair{server: "c.1"}},
+		{[5]Liveness{{true, 9}, {true, 9}, {false, 4}, {true, 9}, {true, 9}}, repair{}},
+		{[5]Liveness{{true, 9}, {true, 9}, {true, 9}, {false, 5}, {false, 6}}, repair{server: "e.1"}},
+		{[5]Liveness{{true, 9}, {false, 9}, {false, 9}, {true, 9}, {false, 9}}, repair{}},
 	} {
-		seen := make(map[raft.ServerID]Pulse)
+		seen := make(map[raft.ServerID]Liveness)
 		for i, s := range servers {
 			seen[s.ID] = c.seen[i]
 		}
@@ -163,19 +163,19 @@ func TestNextRepairOfFleeting(t *testing.T) {
 	}
 }
 
-// A watchman counts looks, not minutes, so that a leader that stood still takes nobody for dead; and while it hears from no
+// A repairer counts looks, not minutes, so that a leader that stood still takes nobody for dead; and while it hears from no
 // majority it has seen nothing.
 func TestWatchman(t *testing.T) {
-	inCell(t, 3, func(t *testing.T, b *bench, lead *seat) {
-		w := &watchman{term: lead.term.Load()}
+	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
+		w := &repairer{term: lead.term.Load()}
 		want := func(when string, looked bool, lasts time.Duration) {
 			t.Helper()
 			time.Sleep(10 * time.Second) // passes between looks
 			if got := w.look(time.Second); got != looked {
 				t.Errorf("%s: look = %v", when, got)
 			}
-			for _, n := range b.seats {
-				if p := w.seen[n.Server]; p != (Pulse{true, lasts}) {
+			for _, n := range b.nodes {
+				if p := w.seen[n.Server]; p != (Liveness{true, lasts}) {
 					t.Errorf("%s: %s is %+v", when, n.Server, p)
 				}
 			}

@@ -28,16 +28,17 @@ type Fresh struct {
 	In       time.Duration // when it gets the place by itself, if nothing changes; 0 = never
 }
 
-// claims are the fresh disks that asked for the place of a member in this term, and the members that a person wants replaced. Both
-// are forgotten when nobody asks any more. There are no more than members. So are those that wait for their vote.
+// claims are the open requests of this term: fresh disks that want the place of a member, nonvoters that want a vote, and members that a
+// person wants replaced. A request is forgotten when nobody repeats it. Each map has at most one for each member.
 type claims struct {
 	sync.Mutex
-	fresh  map[raft.ServerID]claimant  // by the member's
-	begs   map[raft.ServerID]time.Time // nonvoters that asked for their vote, and when
+	fresh  map[raft.ServerID]freshDisk // by the member's
+	votes  map[raft.ServerID]time.Time // nonvoters that asked for their vote, and when
 	wanted map[raft.ServerID]time.Time // by the member's: when somebody asked for that
 }
 
-type claimant struct {
+// freshDisk is a node with an empty directory that asks for the place of the member with its ID.
+type freshDisk struct {
 	server raft.ServerID
 	addr   string
 	at     time.Time
@@ -51,18 +52,18 @@ func (c *claims) note(old, server raft.ServerID, addr string, in time.Duration, 
 	c.Lock()
 	defer c.Unlock()
 	if c.fresh == nil {
-		c.fresh = make(map[raft.ServerID]claimant)
+		c.fresh = make(map[raft.ServerID]freshDisk)
 	}
 	now := time.Now()
 	was := c.fresh[old]
 	if was.server != server {
 		was.since = now
 	}
-	c.fresh[old] = claimant{server: server, addr: addr, at: now, since: was.since, why: why, in: in}
+	c.fresh[old] = freshDisk{server: server, addr: addr, at: now, since: was.since, why: why, in: in}
 }
 
 // of gives who wants the place of a member.
-func (c *claims) of(old raft.ServerID) (claimant, bool) {
+func (c *claims) of(old raft.ServerID) (freshDisk, bool) {
 	c.Lock()
 	defer c.Unlock()
 	f, ok := c.fresh[old]
@@ -93,24 +94,24 @@ func (c *claims) settled(old raft.ServerID) {
 	delete(c.wanted, old)
 }
 
-// beg notes that a nonvoter asks for its vote.
-func (c *claims) beg(server raft.ServerID) {
+// asksForVote notes that a nonvoter asks for its vote.
+func (c *claims) asksForVote(server raft.ServerID) {
 	c.Lock()
 	defer c.Unlock()
-	if c.begs == nil {
-		c.begs = make(map[raft.ServerID]time.Time)
+	if c.votes == nil {
+		c.votes = make(map[raft.ServerID]time.Time)
 	}
-	c.begs[server] = time.Now()
+	c.votes[server] = time.Now()
 }
 
-// begging gives the nonvoters that have asked for their vote lately, and can get it.
-func (c *claims) begging(conf raft.Configuration) (list []raft.ServerID) {
+// awaitingVote gives the nonvoters that have asked for their vote lately, and can get it.
+func (c *claims) awaitingVote(conf raft.Configuration) (list []raft.ServerID) {
 	c.Lock()
 	defer c.Unlock()
-	for server, at := range c.begs {
+	for server, at := range c.votes {
 		switch m, ok := FindServer(conf, server); {
 		case !ok || m.Suffrage == raft.Voter || time.Since(at) >= freshFor:
-			delete(c.begs, server)
+			delete(c.votes, server)
 		case roomToVote(conf) == nil:
 			list = append(list, server)
 		}
@@ -146,8 +147,10 @@ func (c *claims) list(conf raft.Configuration) (list []Fresh) {
 // Fresh gives the nodes that want the place of a member with their ID, and have asked lately.
 func (t *Term) Fresh() []Fresh { return t.changer.claims.list(t.node.configuration()) }
 
-// Begging gives the members that wait for their vote.
-func (t *Term) Begging() []raft.ServerID { return t.changer.claims.begging(t.node.configuration()) }
+// AwaitingVote gives the members that wait for their vote.
+func (t *Term) AwaitingVote() []raft.ServerID {
+	return t.changer.claims.awaitingVote(t.node.configuration())
+}
 
 // judge is what this leader says to a fresh disk that wants the place of a member.
 func (c *changer) judge(conf raft.Configuration, old raft.ServerID, back bool) (in time.Duration, why error) {
@@ -163,10 +166,10 @@ func (c *changer) judge(conf raft.Configuration, old raft.ServerID, back bool) (
 	return Claim{Old: old, Wanted: wanted, Back: back}.Judge(conf.Servers, *seen, n.AutoReplace)
 }
 
-// succeed puts a fresh disk in the place of the member with its ID, if that may be: it removes the old one, and when that is
+// replaceDisk puts a fresh disk in the place of the member with its ID, if that may be: it removes the old one, and when that is
 // committed the new one is nobody's rival and is taken in like any other, without a vote at first. Never are both members, and no
 // vote passes from one disk to another.
-func (c *changer) succeed(ctx context.Context, old raft.Server, server raft.ServerID, addr string) (level uint32, err error) {
+func (c *changer) replaceDisk(ctx context.Context, old raft.Server, server raft.ServerID, addr string) (level uint32, err error) {
 	n := c.term.node
 	id := transport.NodeID(old.ID)
 	a, level, err := c.visit(ctx, id, addr)
@@ -195,7 +198,7 @@ func (c *changer) succeed(ctx context.Context, old raft.Server, server raft.Serv
 	if _, stays := FindServer(conf, old.ID); !stays {
 		return level, nil
 	}
-	if err := c.roomFor(conf, old.ID, server, addr, level); err != nil {
+	if err := c.canReplace(conf, old.ID, server, addr, level); err != nil {
 		in, why = 0, err // however long the old one is silent
 	}
 	c.claims.note(old.ID, server, addr, in, why)
@@ -209,7 +212,7 @@ func (c *changer) succeed(ctx context.Context, old raft.Server, server raft.Serv
 		if _, why := c.judge(conf, old.ID, false); why != nil {
 			return nil, why
 		}
-		if err := c.roomFor(conf, old.ID, server, addr, level); err != nil {
+		if err := c.canReplace(conf, old.ID, server, addr, level); err != nil {
 			return nil, err // and so the old one stays
 		}
 		return removalOf(old.ID), nil
@@ -220,11 +223,11 @@ func (c *changer) succeed(ctx context.Context, old raft.Server, server raft.Serv
 	return level, err
 }
 
-// roomFor judges whether a fresh disk could be taken in if the member old were none any more.
-func (c *changer) roomFor(conf raft.Configuration, old, server raft.ServerID, addr string, level uint32) error {
+// canReplace judges whether a fresh disk could be taken in if the member old were none any more.
+func (c *changer) canReplace(conf raft.Configuration, old, server raft.ServerID, addr string, level uint32) error {
 	left := conf.Clone()
 	left.Servers = slices.DeleteFunc(left.Servers, func(s raft.Server) bool { return s.ID == old })
-	return c.room(left, server, raft.ServerAddress(addr), level)
+	return c.canJoin(left, server, raft.ServerAddress(addr), level)
 }
 
 // replace brings a fresh disk into the place of q.Server, for somebody who asks again until it is there. It removes nobody before
@@ -282,7 +285,7 @@ func (c *changer) replace(ctx context.Context, q *wire.MemberCall) (state uint8,
 
 // without gives what was seen, but for members whose place a fresh disk of their own ID will get: that has precedence over others.
 // One that waits for something else than time may wait for ever, and keeps nobody from the place.
-func (c *claims) without(seen map[raft.ServerID]Pulse) map[raft.ServerID]Pulse {
+func (c *claims) without(seen map[raft.ServerID]Liveness) map[raft.ServerID]Liveness {
 	c.Lock()
 	defer c.Unlock()
 	if len(c.fresh) == 0 {
@@ -291,7 +294,7 @@ func (c *claims) without(seen map[raft.ServerID]Pulse) map[raft.ServerID]Pulse {
 	seen = maps.Clone(seen)
 	for old, f := range c.fresh {
 		if time.Since(f.at) < freshFor && (f.why == nil || f.in > 0) {
-			seen[old] = Pulse{Answers: seen[old].Answers}
+			seen[old] = Liveness{Answers: seen[old].Answers}
 		}
 	}
 	return seen

@@ -71,7 +71,7 @@ func (t *Term) Begin(begun chan<- *Term) {
 func (t *Term) open() bool {
 	n := t.node
 	if n.Witness != nil {
-		t.wg.Go(t.attend)
+		t.wg.Go(t.runWitness)
 	}
 	// Whoever is the only voter is elected by its own vote, which waits for nothing. Others may still read under its last term.
 	if n.ReadLease.Wait(t.ctx) != nil {
@@ -94,7 +94,7 @@ func (t *Term) open() bool {
 	t.raiseFirst()
 	t.leases.start()
 	t.caches.start()
-	for _, duty := range []func(){t.confirmer.run, t.keepLease, t.leases.tick, t.leases.run, t.caches.run, t.raise, t.audit, t.repair, t.makeRoom, t.clearLeftovers, t.passTime, t.invite} {
+	for _, duty := range []func(){t.confirmer.run, t.keepLease, t.leases.tick, t.leases.run, t.caches.run, t.raise, t.audit, t.repair, t.avoidFullDisk, t.clearLeftovers, t.passTime, t.keepWitness} {
 		t.wg.Go(duty)
 	}
 	return true

@@ -12,7 +12,7 @@ import (
 
 // The voter's side of a confirm round: yes to its present term and to no other.
 func TestAnswerConfirm(t *testing.T) {
-	inCell(t, 1, func(t *testing.T, _ *bench, n *seat) {
+	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		term := n.Raft.CurrentTerm()
 		for asked, want := range map[uint64]byte{term - 1: 0, term: 1, term + 1: 0} {
 			answer, err := AnswerConfirm(n.Raft, wire.RoomEnough, binary.LittleEndian.AppendUint64(nil, asked))
@@ -28,7 +28,7 @@ func TestAnswerConfirm(t *testing.T) {
 
 // A term that is over, or that raft has lost, proves nothing.
 func TestLeadershipStands(t *testing.T) {
-	inCell(t, 1, func(t *testing.T, _ *bench, n *seat) {
+	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		for number, want := range map[uint64]bool{n.Raft.CurrentTerm(): true, n.Raft.CurrentTerm() + 1: false} {
 			term := New(n.Node, number)
 			if term.Stands() != want {
@@ -54,7 +54,7 @@ func FuzzParseFoundAnswer(f *testing.F) {
 
 // A term may take long to open, as while the others get snapshots. Who is silent meanwhile has been so since it began.
 func TestSilenceBeforeTermOpens(t *testing.T) {
-	inCell(t, 3, func(t *testing.T, _ *bench, lead *seat) {
+	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
 		term := New(lead.Node, lead.Raft.CurrentTerm())
 		time.Sleep(3 * time.Second)
 		if _, silent := term.Contact("n9.gone"); silent != 3*time.Second {

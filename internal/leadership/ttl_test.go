@@ -120,7 +120,7 @@ func TestNoFileEndsEarly(t *testing.T) {
 // A cell without files with a TTL writes nothing for them, one with a lasting one at last a command a minute. Thousands that end
 // together go at once, in several steps.
 func TestPassTime(t *testing.T) {
-	inCell(t, 1, func(t *testing.T, _ *bench, n *seat) {
+	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		must := func(c *command.Command) {
 			t.Helper()
 			if r, err := n.do(c); err != nil || r.Code != command.OK {

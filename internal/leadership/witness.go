@@ -14,18 +14,18 @@ import (
 
 const (
 	registerEvery = 10 * time.Second // between two looks at a register that is not needed
-	flapWithin    = time.Minute      // who falls silent again so soon after his return is trusted later each time
-	trustMost     = 16 * time.Second // how long he must have answered then, at most
+	flapWithin    = time.Minute      // a node that falls silent again so soon is trusted later each time
+	trustMost     = 16 * time.Second // how long it must have answered then, at most
 	lonelyFor     = time.Minute      // until a cell of one node gives its witness up
 )
 
 var errOtherAway = errors.New("a new witness needs both nodes")
 
-// attend asks the register for this leader: when the other node falls silent, that this one goes on alone, and when it is back, that both
-// have everything again. It begins before the term's barrier is committed, since that may need the witness.
+// runWitness keeps the register up to date for this leader. If the other node falls silent, it writes that this node goes on alone. When
+// the other is back, it writes that both have everything. It begins before the term's barrier is committed, which may need the witness.
 //
 // While both are there it sleeps between two heartbeats, and looks now and then whether the register is there.
-func (t *Term) attend() {
+func (t *Term) runWitness() {
 	n, v := t.node, t.node.Witness
 	limit := n.HeartbeatTimeout * 3 / 4
 	looked := time.Now()         // when the register was asked last; whoever is alone in a new term has just had its answer
@@ -64,7 +64,7 @@ func (t *Term) attend() {
 			case silent >= limit:
 				wait = limit / 4
 			case alone && time.Since(back) < trust:
-			case alone && t.level(id, others[0]), !alone && (!v.Both(t.number) || time.Since(looked) > registerEvery) && v.Shared(id, t.number, p):
+			case alone && t.awaitOther(id, others[0]), !alone && (!v.Both(t.number) || time.Since(looked) > registerEvery) && v.Shared(id, t.number, p):
 				t.release(id, others[0])
 				looked, released = time.Now(), time.Now()
 			case alone, !v.Both(t.number):
@@ -94,9 +94,9 @@ func (t *Term) claim(id raft.ServerID) bool {
 	return ok
 }
 
-// level reports whether the other node gets to have everything that the witness has acknowledged. If it is nearly there the witness
+// awaitOther reports whether the other node gets everything that the witness has acknowledged. If it is nearly there the witness
 // acknowledges nothing more for a moment, and calls wait for the other node.
-func (t *Term) level(id, other raft.ServerID) bool {
+func (t *Term) awaitOther(id, other raft.ServerID) bool {
 	n, v := t.node, t.node.Witness
 	due := n.Raft.CommitIndex()
 	if n.Pause(t.ctx, n.HeartbeatTimeout/4) != nil {
@@ -128,9 +128,9 @@ func (t *Term) release(id, other raft.ServerID) {
 	t.node.Witness.Freeze(false) // if it is alone still, the other one may fall silent again
 }
 
-// invite gives the register its vote while the cell has two nodes with one, and takes it away when there are more, or when its value was
-// lost. It never leaves a cell with a witness that cannot help and two nodes that could do with a new one.
-func (t *Term) invite() {
+// keepWitness gives the register a vote while the cell has two voting nodes, and takes it away when there are more, or when its value
+// was lost. It never leaves a cell with a witness that cannot help and two nodes that could do with a new one.
+func (t *Term) keepWitness() {
 	n, v := t.node, t.node.Witness
 	if v == nil {
 		return
@@ -147,12 +147,12 @@ func (t *Term) invite() {
 			var err error
 			switch {
 			case id == "" && len(others) == 1:
-				err = t.found()
+				err = t.addWitness()
 			case id != "" && (len(others) > 1 || len(others) == 0 && time.Since(lonely) > lonelyFor):
-				err = t.dismiss(id)
+				err = t.removeWitness(id)
 			case id != "" && len(others) == 1 && v.Lost():
 				if _, silent := n.Peers.Progress(others[0]); silent < n.HeartbeatTimeout {
-					err = t.dismiss(id)
+					err = t.removeWitness(id)
 				}
 			}
 			if err != nil {
@@ -165,8 +165,8 @@ func (t *Term) invite() {
 	}
 }
 
-// found makes a new witness of the register, and gives it a vote.
-func (t *Term) found() error {
+// addWitness makes a new witness of the register, and gives it a vote.
+func (t *Term) addWitness() error {
 	n := t.node
 	return t.changer.change(t.ctx, "the witness", func(conf raft.Configuration) (offer, error) {
 		id, others := witness.In(conf, n.Server)
@@ -188,8 +188,8 @@ func (t *Term) found() error {
 	})
 }
 
-// dismiss takes the witness its vote.
-func (t *Term) dismiss(id raft.ServerID) error {
+// removeWitness takes the vote from the witness.
+func (t *Term) removeWitness(id raft.ServerID) error {
 	return t.changer.change(t.ctx, "removing the witness", func(conf raft.Configuration) (offer, error) {
 		if now, _ := witness.In(conf, t.node.Server); now != id {
 			return nil, nil
@@ -198,5 +198,5 @@ func (t *Term) dismiss(id raft.ServerID) error {
 	})
 }
 
-// machines are the servers of a configuration that have something to say for themselves.
-func (n *Node) machines() []raft.Server { return witness.Nodes(n.configuration()).Servers }
+// nodes are the servers of the latest configuration, without the witness.
+func (n *Node) nodes() []raft.Server { return witness.Nodes(n.configuration()).Servers }

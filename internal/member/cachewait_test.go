@@ -37,7 +37,7 @@ func TestEndOfSessionPassesFullLog(t *testing.T) {
 				written <- err
 			}()
 			time.Sleep(100 * time.Millisecond) // it waits for the cache
-			full := func() { n.proposer.pause(true) }
+			full := func() { n.proposer.setLogFull(true) }
 			if when == "after it" {
 				n.proposer.Pause(true)
 				time.AfterFunc(2*time.Second, func() { full(); n.proposer.Pause(false) })
@@ -51,7 +51,7 @@ func TestEndOfSessionPassesFullLog(t *testing.T) {
 			if n.hasSession(dying.id) {
 				t.Errorf("the log is full from %s: the session and its lock live as long as that", when)
 			}
-			n.proposer.pause(false)
+			n.proposer.setLogFull(false)
 			if err := <-written; err == nil {
 				t.Error("a session wrote after its end")
 			}

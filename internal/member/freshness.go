@@ -27,7 +27,7 @@ type freshness struct {
 	current atomic.Pointer[period] // see Node.Current
 }
 
-// period is a time without news.
+// period lasts until this node next falls behind the cell; see Node.Current.
 type period struct {
 	ctx context.Context
 	end context.CancelFunc
@@ -43,24 +43,24 @@ type confirmation struct {
 	sent  time.Duration
 }
 
-// sightingsMax bounds what is remembered while this node lags; with more, the oldest answers merge into later ones,
+// confirmationsMax bounds what is remembered while this node lags; with more, the oldest answers merge into later ones,
 // which makes Age larger, never smaller.
-const sightingsMax = 64
+const confirmationsMax = 64
 
-// seen notes that the leader, asked at sent, named index.
-func (n *Node) seen(index uint64, sent time.Duration) {
+// confirmed notes that the leader, asked at sent, named index.
+func (n *Node) confirmed(index uint64, sent time.Duration) {
 	f := &n.freshness
 	f.mu.Lock()
-	if len(f.mu.pending) == sightingsMax {
+	if len(f.mu.pending) == confirmationsMax {
 		f.mu.pending = f.mu.pending[1:]
 	}
 	f.mu.pending = append(f.mu.pending, confirmation{index, sent})
 	f.mu.Unlock()
-	n.aged(n.root.Load())
+	n.updateAge(n.root.Load())
 }
 
-// aged moves the freshness up to what root has.
-func (n *Node) aged(root *state.State) {
+// updateAge moves the freshness up to what root has.
+func (n *Node) updateAge(root *state.State) {
 	f := &n.freshness
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -70,8 +70,8 @@ func (n *Node) aged(root *state.State) {
 	}
 }
 
-// freshen is for the leader, whose memory is as of the start of its last good round.
-func (n *Node) freshen(started time.Duration) {
+// confirmedAsLeader notes a good confirm round. The leader's memory is as of the start of that round.
+func (n *Node) confirmedAsLeader(started time.Duration) {
 	f := &n.freshness
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -125,7 +125,7 @@ func (n *Node) refresh() {
 	}
 }
 
-// Current gives a context that ends when this node next falls behind a cell that has a leader. Who only waits for news here is
+// Current gives a context that ends when this node next falls behind a cell that has a leader. A client that only waits for events is
 // then better off with another member. Without a leader there is none to go to, and looking for one would only keep the cell busy.
 func (n *Node) Current() context.Context { return n.freshness.current.Load().ctx }
 
@@ -152,7 +152,7 @@ func (n *Node) askRecent(r route) error {
 		return err
 	}
 	n.freshness.took.Store(int64(n.clock.Boot() - sent))
-	n.seen(known.Index, sent-known.Age)
+	n.confirmed(known.Index, sent-known.Age)
 	return nil
 }
 

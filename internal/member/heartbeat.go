@@ -1,19 +1,21 @@
 package member
 
 import (
+	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/chubbygo/chubby/internal/pace"
+	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// sendHeartbeats has raft send its heartbeats to all followers at once, and together with whatever else this node does again and again.
+// sendHeartbeats has raft send its heartbeats to all followers at once, and together with this node's other periodic work.
 //
 // By itself raft sends one to each follower every 20 to 40 ms, with the default HeartbeatTimeout, each at a moment of its own. In a
 // cell that has nothing to do, waking up for that was most of the leader's work. So while this node leads, raft's own timers are
-// set to more than a beat, and remain for the case that a beat is late; what makes it send is the end of a longer timeout, which
-// raft answers by a heartbeat to everybody. A follower hears four times in its HeartbeatTimeout from a leader that says nothing
+// set to more than the interval, and only fire if this goroutine is late. The goroutine shortens the timeout, and raft
+// reacts with a heartbeat to everybody. A follower hears four times in its HeartbeatTimeout from a leader that says nothing
 // else; one that has entries to send is heard by them as well.
 //
 // The timeouts are raft's for elections too. So the configured ones are back before they are needed: when the route
@@ -22,15 +24,15 @@ func (n *Node) sendHeartbeats() {
 	every := n.heartbeatInterval()
 	timer := time.NewTimer(every)
 	defer timer.Stop()
-	var heeded time.Time
+	var checked time.Time
 	for {
 		changed := n.proposer.route().changed
 		var due <-chan time.Time
 		if n.Leads() {
 			n.setLeaderTimeouts(true)
-			if now := time.Now(); now.Sub(heeded) > time.Second {
-				heeded = now
-				n.heed()
+			if now := time.Now(); now.Sub(checked) > time.Second {
+				checked = now
+				n.stepDownIfBlocked()
 			}
 			timer.Reset(pace.Together(every))
 			due = timer.C
@@ -62,4 +64,37 @@ func (n *Node) setLeaderTimeouts(on bool) {
 	}
 	set(long + 1)
 	set(long)
+}
+
+// blockedLimit is how long a leader stays whose heartbeats arrive while its entries do not. In this time a blocked stream is opened anew
+// several times.
+func (n *Node) blockedLimit() time.Duration { return max(10*time.Second, 5*n.transport.Silence()) }
+
+// stepDownIfBlocked gives up leadership if the others get this node's heartbeats but not its entries, as over a tunnel that drops large
+// packets. Nothing can be committed then, and nobody would elect another leader. The node stays if the others are no majority without it.
+func (n *Node) stepDownIfBlocked() {
+	voters := n.Voters()
+	take, others := 0, 0 // those who take entries, this node too; those who answer, without it
+	var blocked []string
+	for _, id := range voters {
+		if id == n.server {
+			take++
+			continue
+		}
+		if _, silent, ok := n.transport.Matched(id); !ok || silent > n.transport.Silence() {
+			continue
+		}
+		others++
+		if n.transport.Deaf(id) < n.blockedLimit() {
+			take++
+		} else {
+			blocked = append(blocked, transport.NodeID(id))
+		}
+	}
+	if len(blocked) == 0 || 2*take > len(voters) || 2*others <= len(voters) {
+		return
+	}
+	n.log.Warn("leadership given up", "cause", "heartbeats arrive, and for "+n.blockedLimit().String()+" nothing larger has",
+		"members", strings.Join(blocked, ","), "cure", "check the MTU between the members, and firewalls that drop large packets")
+	n.transport.Rest(n.blockedLimit())
 }

@@ -23,14 +23,14 @@ import (
 type localCache struct {
 	node *Node
 	near *nearcache.Cache
-	seen firstReads
+	seen recentReads
 }
 
 // localIdle is how many renewals there are without a read. A lease is short, and a read now and then is not worth them.
 const localIdle = 3
 
 func newLocalCache(n *Node, maxBytes int64) *localCache {
-	l := &localCache{node: n, seen: newFirstReads()}
+	l := &localCache{node: n, seen: newRecentReads()}
 	l.near = nearcache.New(nearcache.Config{
 		MaxBytes: maxBytes, Lease: readlease.Lease(n.opts.HeartbeatTimeout), Idle: localIdle, Rests: true,
 		Clock: n.clock, Logger: n.log, Life: n.Life(), Spawn: n.Spawn, Find: l.find,

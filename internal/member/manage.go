@@ -84,10 +84,10 @@ func (n *Node) Fresh() []leadership.Fresh {
 	return nil
 }
 
-// Begging gives the members that wait for their vote, if this node leads.
-func (n *Node) Begging() []raft.ServerID {
+// AwaitingVote gives the members that wait for their vote, if this node leads.
+func (n *Node) AwaitingVote() []raft.ServerID {
 	if term := n.proposer.route().term; term != nil {
-		return term.Begging()
+		return term.AwaitingVote()
 	}
 	return nil
 }
@@ -98,7 +98,7 @@ func (n *Node) HandOver() {
 	if term == nil {
 		return
 	}
-	n.Quiet()
+	n.StopProposals()
 	if !n.AwaitOffers(2 * n.opts.ElectionTimeout) {
 		return
 	}

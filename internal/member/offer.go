@@ -1,6 +1,7 @@
 package member
 
 import (
+	"context"
 	"errors"
 	"time"
 
@@ -44,7 +45,7 @@ func (p *proposer) apply(b *batch, term *leadership.Term) {
 	for _, x := range b.props {
 		var wait bool
 		var refused wire.Outcome
-		x.ticket, wait, refused = b.entry.Admit(x.raw, x.urgent, x.ticket)
+		x.admission, wait, refused = b.entry.Admit(x.raw, x.urgent, x.admission)
 		switch {
 		case refused != 0:
 			x.complete(refused, nil)
@@ -94,7 +95,7 @@ func (p *proposer) offer(b *batch, term uint64) wire.Outcome {
 
 	err := errFormerTerm
 	if r := p.node.raft.Load(); r.CurrentTerm() == term { // else raft would step down; see raftLog
-		err = p.node.promise(r.ApplyLog(admittedIn(term, entry), 0))
+		err = p.node.awaitFuture(r.ApplyLog(admittedIn(term, entry), 0))
 	}
 
 	p.mu.Lock()
@@ -128,4 +129,60 @@ func (p *proposer) deliver(number uint64, results []command.Result) {
 	for i, x := range b.props {
 		x.complete(wire.Applied, &results[i])
 	}
+}
+
+// This node's terms reach the log through the proposer. leadership.Log explains the methods that follow.
+var _ leadership.Log = (*proposer)(nil)
+
+func (p *proposer) Offer(term uint64, c *command.Command) bool {
+	x := &proposal{raw: command.Append(nil, c), wake: make(chan struct{}, 1)}
+	return p.offer(&batch{props: []*proposal{x}}, term) == wire.Applied
+}
+
+func (p *proposer) Decide(ctx context.Context, c *command.Command) bool {
+	_, err := p.node.Propose(ctx, command.Append(nil, c), true, nil)
+	return err == nil
+}
+
+func (p *proposer) Resume(ready []leadership.Admission) {
+	p.mu.Lock()
+	for _, t := range ready {
+		if x := p.mu.cacheWait[t]; x != nil { // else its caller has withdrawn it
+			delete(p.mu.cacheWait, t)
+			x.cacheWait = false
+			p.requeue(x)
+		}
+	}
+	admissions := p.takeAdmissions()
+	p.work.Signal()
+	p.mu.Unlock()
+	for _, t := range admissions {
+		t.End()
+	}
+}
+
+func (p *proposer) Wake() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.work.Broadcast()
+}
+
+func (p *proposer) Pause(on bool) {
+	p.mu.Lock()
+	p.mu.paused = on
+	p.work.Broadcast()
+	p.mu.Unlock()
+	p.node.setLeaderTimeouts(!on && p.node.Leads())
+}
+
+func (p *proposer) isPaused() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.mu.paused
+}
+
+func (p *proposer) Idle() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.mu.applying == 0
 }

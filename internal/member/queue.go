@@ -24,13 +24,13 @@ type proposal struct {
 	urgent bool // unlocks, closes, cancels: they free what others wait for, so overload does not stop them
 
 	status wire.Outcome   // set before wake or group is told
-	result command.Result // with statusApplied
+	result command.Result // with wire.Applied
 	wake   chan struct{}  // cap 1; receives once, unless group is set
 	group  *group         // the frame it came with, on a node that forwards for others
 	alone  bool           // the leader gave it back because it has to wait: it does so in a frame of its own
 
-	ticket    leadership.Admission // of its admission, once a term has looked at it
-	cacheWait bool                 // it waits for clients to drop what it touches; needs proposer.mu
+	admission leadership.Admission // set when a term has looked at it
+	cacheWait bool                 // it waits for clients to drop what it changes; needs proposer.mu
 }
 
 func (p *proposal) complete(s wire.Outcome, r *command.Result) {
@@ -69,7 +69,7 @@ type proposer struct {
 	mu struct {
 		sync.Mutex
 		urgent, normal []*proposal
-		cacheWait      map[leadership.Admission]*proposal // waiting for caches to drop what they touch
+		cacheWait      map[leadership.Admission]*proposal // waiting for caches to drop what they change
 		route          route
 		commands       int   // queued, set aside and in flight
 		bytes          int64 // of them
@@ -82,11 +82,11 @@ type proposer struct {
 		expected       int    // commands worth waiting for in the queue; 0 = none
 		gathering      uint64 // counts the waits, so that a late timer does not end another's
 		roused         bool   // one of the goroutines is about to look at the queue
-		held           bool   // the log is over its limit: proposals wait for the snapshot
+		logFull        bool   // the log is over its limit: proposals wait for the snapshot
 		paused         bool   // leadership is being handed over: proposals wait for the outcome
 		closed         bool
 	}
-	work  *sync.Cond // on mu: queue, route, held or closed changed
+	work  *sync.Cond // on mu: queue, route, logFull or closed changed
 	spare sync.Pool  // of *proposal
 	lists sync.Pool  // of *[]proposal: those of frames that were answered
 	calls pace.Calls
@@ -141,7 +141,7 @@ func (p *proposer) enqueue(x *proposal) (routeChanged <-chan struct{}, err error
 }
 
 // rouse wakes a goroutine for what was queued, if it may leave and none is on its way already. Whatever else lets it leave
-// tells them, or comes from one of them, who looks again himself. Called with mu held.
+// wakes them, or comes from one of them, which looks again itself. Called with mu held.
 func (p *proposer) rouse() {
 	if !p.mu.roused && p.ready(p.mu.route) {
 		p.mu.roused = true
@@ -197,7 +197,7 @@ func (p *proposer) withdraw(x *proposal) bool {
 	if !p.remove(x) {
 		return false
 	}
-	x.ticket.End()
+	x.admission.End()
 	return true
 }
 
@@ -211,7 +211,7 @@ func (p *proposer) remove(x *proposal) bool {
 	i := slices.Index(*queue, x)
 	switch {
 	case x.cacheWait:
-		delete(p.mu.cacheWait, x.ticket)
+		delete(p.mu.cacheWait, x.admission)
 		x.cacheWait = false
 	case i >= 0:
 		*queue = slices.Delete(*queue, i, i+1)
@@ -237,7 +237,7 @@ func (p *proposer) route() route {
 	return p.mu.route
 }
 
-// setRoute is called by the Node's tracker only. What others forwarded here goes back to them when this node does not
+// setRoute is called by Node.track only. What others forwarded here goes back to them when this node does not
 // lead any more, because their next attempt may reach the new leader in one step.
 func (p *proposer) setRoute(r route) {
 	p.mu.Lock()
@@ -257,7 +257,7 @@ func (p *proposer) setRoute(r route) {
 	}
 }
 
-// takeOut moves the proposals that match out of a lane, and out of what is counted. Called with mu held.
+// takeOut moves the proposals that match out of a queue, and out of what is counted. Called with mu held.
 func (p *proposer) takeOut(queue *[]*proposal, match func(*proposal) bool, into []*proposal) []*proposal {
 	n := len(into)
 	kept := (*queue)[:0:0]
@@ -281,8 +281,8 @@ func (p *proposer) discount(list []*proposal) {
 	}
 }
 
-// leave counts a batch no more. That comes before its callers are answered: who calls once more is not to find his own place
-// taken. Called with mu held.
+// leave counts a batch no more. That comes before its callers are answered, so that a caller's next command does not find
+// its place taken. Called with mu held.
 func (p *proposer) leave(b *batch) {
 	if !b.left {
 		b.left = true
@@ -294,35 +294,36 @@ func (p *proposer) leave(b *batch) {
 // forwarded reports whether another node waits for a proposal.
 func forwarded(x *proposal) bool { return x.group != nil }
 
-// pause makes proposals wait, or lets them go on: the log has reached its limit and a snapshot is on its way.
-func (p *proposer) pause(on bool) {
+// setLogFull makes proposals wait, or lets them go on: the log has reached its limit and a snapshot is on its way.
+func (p *proposer) setLogFull(on bool) {
 	p.mu.Lock()
-	p.mu.held = on
-	tickets := p.takeTickets()
+	p.mu.logFull = on
+	admissions := p.takeAdmissions()
 	p.work.Broadcast()
 	p.mu.Unlock()
-	for _, t := range tickets {
+	for _, t := range admissions {
 		t.End()
 	}
 }
 
-// takeTickets gives the tickets of what a full log keeps from going on, which is admitted anew when its time comes. With them
-// the end of a session would wait for such commands of its own, and the locks of the dead for the snapshot. Called with mu held.
-func (p *proposer) takeTickets() (list []leadership.Admission) {
-	if !p.mu.held {
+// takeAdmissions takes their admissions from the proposals that wait for a full log; they are admitted again later. Otherwise the end
+// of a session would wait for its own queued commands, and so the locks of a dead holder for the snapshot.
+// Called with mu held.
+func (p *proposer) takeAdmissions() (list []leadership.Admission) {
+	if !p.mu.logFull {
 		return nil
 	}
 	for _, x := range p.mu.normal {
-		if x.ticket != (leadership.Admission{}) {
-			list = append(list, x.ticket)
-			x.ticket = leadership.Admission{}
+		if x.admission != (leadership.Admission{}) {
+			list = append(list, x.admission)
+			x.admission = leadership.Admission{}
 		}
 	}
 	return list
 }
 
 // close ends the proposer: its goroutines return when what they have in flight is decided. What is queued stays with
-// its callers, which see Node.stopping.
+// its callers, which see Node.Halted.
 func (p *proposer) close() {
 	p.mu.Lock()
 	p.mu.closed = true

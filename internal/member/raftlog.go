@@ -10,7 +10,7 @@ import (
 
 // raftLog is the store's log as raft has it. It keeps two promises that raft does not make:
 //
-// What a term admitted is proposed in that term or not at all. The term has made uncacheable what the commands touch, and had
+// What a term admitted is proposed in that term or not at all. The term has made uncacheable what the commands change, and had
 // clients drop it; another one knows nothing of that. Nothing before this could make sure of it: however late a goroutine looks
 // at the term, raft may lose it and win another before it takes the entry. Here the entry has its term, and is not in the log.
 //

@@ -67,7 +67,7 @@ func (n *Node) track() {
 			n.transport.LeaderTerm(number)
 			setRoute(route{})
 			to = ""
-			term = leadership.New(n.seat, number)
+			term = leadership.New(n.termNode, number)
 			n.term.Store(term)
 			term.Begin(begun)
 		case !leading:

@@ -358,11 +358,11 @@ func (s *cellState) grants(v uint8, old int) bool {
 	const after = time.Minute
 	id := func(i int) raft.ServerID { return raft.ServerID(fmt.Sprint(pods[s.server[i].pod], ".", i)) }
 	var list []raft.Server
-	seen := make(map[raft.ServerID]leadership.Pulse)
+	seen := make(map[raft.ServerID]leadership.Liveness)
 	for i := range s.server {
 		if v>>i&1 != 0 {
 			list = append(list, raft.Server{ID: id(i)})
-			seen[id(i)] = leadership.Pulse{Answers: s.server[i].there && i != old, Lasts: after}
+			seen[id(i)] = leadership.Liveness{Answers: s.server[i].there && i != old, Lasts: after}
 		}
 	}
 	_, err := leadership.Claim{Old: id(old)}.Judge(list, seen, after)

@@ -16,25 +16,25 @@ import (
 	"github.com/chubbygo/chubby/internal/witness"
 )
 
-// Members that are closed at the same moment, as by a deploy, need each other for a little longer: a session is ended by the log, and
-// for that the cell needs its majority. So a voter whose own sessions have ended stays until those of the others have, too.
+// A voter that is closed stays until other voters that are closed at the same moment, as in a deploy, have ended their sessions. A
+// session ends through the log, and for that the cell needs its majority.
 //
-// Of two voters that leave, one knows of the other at least: each asks the other before it goes, and is asked by it in that. Who
-// knows of nobody is alone, and goes at once. The majority can do without one.
+// If two voters leave, at least one knows of the other: each asks the other before it goes, and the question tells that it leaves. A
+// voter that knows of nobody leaves alone, and goes at once. The majority can do without one voter.
 //
-// One that cannot come back also has itself removed, since its vote would help nobody any more. Once all voters leave there is no cell
-// for that, and no need of it.
+// A node that cannot come back also has itself removed, since its vote would help nobody. If all voters leave, no cell is left to remove
+// them, and none is needed.
 
 const (
-	farewellMost  = 2 * time.Second       // from the beginning of a node's end to its leaving for the sake of others
-	partMost      = 3 * time.Second       // from there to its end as a member
-	farewellPause = 20 * time.Millisecond // between two looks at them
+	leaveMost  = 2 * time.Second       // from the start of Close: the longest wait for other voters
+	removeMost = 3 * time.Second       // from the start of Close: the longest wait for its removal
+	leavePause = 20 * time.Millisecond // between two questions to the others
 )
 
-// farewell is what a node knows of its own end and of that of others.
-type farewell struct {
-	begun, done atomic.Bool // this node ends its sessions; it has
-	since       time.Time   // when its end began; Close's
+// leaving is what a node knows of its own Close, and of other voters that are being closed.
+type leaving struct {
+	begun, done atomic.Bool // this node has begun, and has finished, to end its sessions
+	since       time.Time   // when Close began; only Close uses it
 
 	mu struct {
 		sync.Mutex
@@ -42,14 +42,14 @@ type farewell struct {
 	}
 }
 
-// Leave has end end the sessions of this node, and returns when it may go. It reports whether a voter stays that could lead.
+// Leave calls end, which ends this node's sessions, and returns when the node may go. It reports whether a voter stays that could lead.
 func (n *Node) Leave(end func()) (stays bool) {
-	ctx, cancel := context.WithTimeout(n.Life(), farewellMost)
+	ctx, cancel := context.WithTimeout(n.Life(), leaveMost)
 	defer cancel()
-	n.farewell.since = time.Now()
-	n.farewell.begun.Store(true)
+	n.leaving.since = time.Now()
+	n.leaving.begun.Store(true)
 	end()
-	n.farewell.done.Store(true)
+	n.leaving.done.Store(true)
 	if n.raft.Load() == nil {
 		return false // it is in no cell
 	}
@@ -65,23 +65,23 @@ func (n *Node) Leave(end func()) (stays bool) {
 			return true
 		case s.ending:
 		case s.leave > 0 && s.sessions && time.Since(began) < n.opts.HeartbeatTimeout:
-			// Who has not heard yet that all are to end hears of it now.
+			// Give the others a moment: they may be about to be closed too.
 		default:
 			return s.stay > 0
 		}
-		if n.Pause(ctx, farewellPause) != nil {
+		if n.Pause(ctx, leavePause) != nil {
 			return s.stay > 0
 		}
 	}
 }
 
-// Part has the cell remove this node, after Leave. The cell refuses that if the others would be no majority. It gives up when no voter
+// RemoveSelf has the cell remove this node, after Leave. The cell refuses that if the others would be no majority. It gives up when no voter
 // stays that could do it.
-func (n *Node) Part() error {
-	ctx, cancel := context.WithDeadline(n.Life(), n.farewell.since.Add(partMost))
+func (n *Node) RemoveSelf() error {
+	ctx, cancel := context.WithDeadline(n.Life(), n.leaving.since.Add(removeMost))
 	defer cancel()
 	n.Spawn(func() {
-		for n.stays() && n.Pause(ctx, farewellPause) == nil {
+		for n.stays() && n.Pause(ctx, leavePause) == nil {
 		}
 		cancel()
 	})
@@ -92,27 +92,27 @@ func (n *Node) Part() error {
 // stays reports whether there is a voter beside this node that has not said that it leaves.
 func (n *Node) stays() bool {
 	voters := n.Voters()
-	n.farewell.mu.Lock()
-	defer n.farewell.mu.Unlock()
-	return slices.ContainsFunc(voters, func(id raft.ServerID) bool { return id != n.server && n.farewell.mu.others[id].IsZero() })
+	n.leaving.mu.Lock()
+	defer n.leaving.mu.Unlock()
+	return slices.ContainsFunc(voters, func(id raft.ServerID) bool { return id != n.server && n.leaving.mu.others[id].IsZero() })
 }
 
 // leaves reports whether a voter has said lately that it leaves.
 func (n *Node) leaves(id raft.ServerID) bool {
-	n.farewell.mu.Lock()
-	defer n.farewell.mu.Unlock()
-	return time.Since(n.farewell.mu.others[id]) < farewellMost
+	n.leaving.mu.Lock()
+	defer n.leaving.mu.Unlock()
+	return time.Since(n.leaving.mu.others[id]) < leaveMost
 }
 
-// others is how the other members stand.
-type others struct {
+// leaveAnswers sums up what the other members answered.
+type leaveAnswers struct {
 	stay, leave int  // voters
 	sessions    bool // one that stays has some of its own
 	ending      bool // one that leaves has not ended its sessions yet
 }
 
 // askOthers tells all members that this one leaves, and asks them whether they do. Those that do not answer are asked once.
-func (n *Node) askOthers(ctx context.Context, silent map[raft.ServerID]bool) (s others) {
+func (n *Node) askOthers(ctx context.Context, silent map[raft.ServerID]bool) (s leaveAnswers) {
 	ctx, cancel := context.WithTimeout(ctx, n.opts.HeartbeatTimeout)
 	defer cancel()
 	type answer struct {
@@ -159,10 +159,10 @@ func (n *Node) askOthers(ctx context.Context, silent map[raft.ServerID]bool) (s 
 			cancel() // one that is silent need not be waited for
 		}
 	}
-	n.farewell.mu.Lock()
-	defer n.farewell.mu.Unlock()
-	for _, said := range n.farewell.mu.others {
-		if time.Since(said) < farewellMost {
+	n.leaving.mu.Lock()
+	defer n.leaving.mu.Unlock()
+	for _, said := range n.leaving.mu.others {
+		if time.Since(said) < leaveMost {
 			s.leave++
 		}
 	}
@@ -171,18 +171,18 @@ func (n *Node) askOthers(ctx context.Context, silent map[raft.ServerID]bool) (s 
 
 // answerFarewell tells a voter that leaves how this node stands.
 func (n *Node) answerFarewell(_ context.Context, from transport.PeerInfo, _ []byte) ([]byte, error) {
-	n.farewell.mu.Lock()
-	if n.farewell.mu.others == nil {
-		n.farewell.mu.others = make(map[raft.ServerID]time.Time)
+	n.leaving.mu.Lock()
+	if n.leaving.mu.others == nil {
+		n.leaving.mu.others = make(map[raft.ServerID]time.Time)
 	}
-	maps.DeleteFunc(n.farewell.mu.others, func(_ raft.ServerID, said time.Time) bool { return time.Since(said) > time.Minute }) // gone
-	n.farewell.mu.others[from.Server] = time.Now()
-	n.farewell.mu.Unlock()
+	maps.DeleteFunc(n.leaving.mu.others, func(_ raft.ServerID, said time.Time) bool { return time.Since(said) > time.Minute }) // gone
+	n.leaving.mu.others[from.Server] = time.Now()
+	n.leaving.mu.Unlock()
 	var f wire.Farewell
 	has := n.opts.Sessions()
-	if n.farewell.begun.Load() {
+	if n.leaving.begun.Load() {
 		f |= wire.FarewellLeaves
-		has = !n.farewell.done.Load() // they end here first
+		has = !n.leaving.done.Load() // they end here first
 	}
 	if has {
 		f |= wire.FarewellSessions

@@ -6,13 +6,14 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby/internal/leadership"
+	"github.com/chubbygo/chubby/internal/life"
 	"github.com/chubbygo/chubby/internal/pace"
 	"github.com/chubbygo/chubby/internal/wire"
 )
 
 const (
-	// spaceReserve is what is kept for what brings a cell out of its need: below Limits.MinFreeDisk nothing is added, and
-	// below this nothing is written at all but what raft itself writes.
+	// spaceReserve is kept for the commands that free space. Below Limits.MinFreeDisk nothing is added, and
+	// below spaceReserve only raft itself writes.
 	spaceReserve = 8 << 20
 	spaceEvery   = time.Second // between two looks at the disk
 	// refusalStays is for how long a limit must be reached before the node says that it refuses calls, if it has refused none: a
@@ -20,9 +21,9 @@ const (
 	refusalStays = 5 * time.Second
 )
 
-// space watches the disk that a node's directory is on. What it finds is used on the cell leader, which refuses commands,
-// and told to the cell leader in answers to confirm rounds, which hands over to a voter with room if it has none.
-type space struct {
+// diskSpace watches the free space on the disk of a node's directory. A cell leader with too little refuses commands, and hands over to
+// a voter that has room. Voters report their room in their answers to confirm rounds.
+type diskSpace struct {
 	node *Node
 	free func() (int64, error) // nil: nothing to watch
 	room atomic.Int32
@@ -32,8 +33,8 @@ type space struct {
 	refused atomic.Bool  // a call was refused since
 }
 
-func newSpace(n *Node) *space {
-	s := &space{node: n, free: n.opts.Free}
+func newDiskSpace(n *Node) *diskSpace {
+	s := &diskSpace{node: n, free: n.opts.Free}
 	s.last.Store(-1)
 	if s.free != nil {
 		s.look()
@@ -41,7 +42,7 @@ func newSpace(n *Node) *space {
 	return s
 }
 
-func (s *space) left() wire.Room { return wire.Room(s.room.Load()) }
+func (s *diskSpace) left() wire.Room { return wire.Room(s.room.Load()) }
 
 // DiskFree gives how many bytes are free on the disk of this node's directory, by the last look; -1 = that is not known.
 func (n *Node) DiskFree() int64 { return n.space.last.Load() }
@@ -65,8 +66,8 @@ func (n *Node) Refusals() []leadership.Refusal {
 	return list
 }
 
-// run looks again and again.
-func (s *space) run() {
+// run looks at the disk until the node stops.
+func (s *diskSpace) run() {
 	if s.free == nil {
 		return
 	}
@@ -84,8 +85,8 @@ func (s *space) run() {
 	}
 }
 
-// look asks the disk once. When it does not say, what it said last holds.
-func (s *space) look() {
+// look asks the disk once. If that fails, the last result stays.
+func (s *diskSpace) look() {
 	free, err := s.free()
 	floor, now := s.node.opts.Limits.MinFreeDisk, wire.RoomEnough // a negative floor is none
 	if err != nil {
@@ -102,10 +103,7 @@ func (s *space) look() {
 		now = wire.RoomLow
 	}
 	if now != wire.RoomEnough {
-		select {
-		case s.node.compactor.low <- struct{}{}:
-		default:
-		}
+		life.Wake(s.node.compactor.low)
 	}
 	switch before := wire.Room(s.room.Swap(int32(now))); {
 	case before == now:
