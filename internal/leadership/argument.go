@@ -125,7 +125,7 @@ package leadership
 // could not be committed. A new leader has not heard from everybody yet, so before it refuses it waits for the time after which a
 // stream counts as dead. The leader hands over before it is removed; otherwise the others would have to find out that it is gone.
 //
-// A lost disk. A node that lost its disk asks to be added under the ID of a member (changer.succeed). Claim.Judge allows this if:
+// A lost disk. A node that lost its disk asks to be added under the ID of a member (changer.replaceDisk). Claim.Judge allows this if:
 //
 //   - the old disk has been silent for AutoReplace, counting only checks at which a majority answered; or an operator asked for
 //     the replacement, and this leader has given the old disk time to answer;

@@ -33,7 +33,7 @@ package readlease
 // promise (Term.leasing). Safety needs neither rule, but without them readers would delay the successor of such a leader.
 //
 // Two majorities share a voter if their configurations are at most one change apart. L makes no second change until all leases from
-// rounds before the first change are over (changer.space). A new leader need not wait for the leases of earlier leaders before it
+// rounds before the first change are over (changer.awaitOldLeases). A new leader need not wait for the leases of earlier leaders before it
 // changes members: as shown above, they ended before its election.
 //
 // # Why a read under a lease is linearizable
