@@ -63,7 +63,7 @@ func TestClientsComeBackByOneMember(t *testing.T) {
 			})
 		}
 		calls.Wait()
-		time.Sleep(time.Second)
+		time.Sleep(7 * time.Second) // others of a crowd may still wait
 		if n := made.Load(); n > clients*5/4 {
 			t.Errorf("%d clients have made %d connections to work again", clients, n)
 		}

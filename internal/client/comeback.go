@@ -14,16 +14,17 @@ import (
 // one handshake each. The connections that a client needs for the next time follow when the crowd is over.
 
 const (
-	comeBackNext = 2 * time.Second // after which the next address is dialled beside the last
-	comeBackLine = 5 * time.Second // the same where a machine has taken the connection: its line may be long, or the member hangs
-	comeBackTime = time.Minute     // in which the others follow, each at a time of its own
+	comeBackNext  = 2 * time.Second  // after which the next address is dialled beside the last
+	comeBackLine  = 5 * time.Second  // the same where a machine has taken the connection: its line may be long, or the member hangs
+	comeBackCrowd = 10 * time.Second // in which a client that works again dials no other address: the rest of the crowd comes first
+	comeBackTime  = time.Minute      // in which the others follow, each at a time of its own
 )
 
 // queue waits until it is time to dial the address. It gives the attempts of which one is enough, to which this one belongs. done is to be
 // called when it is over.
 func (l *memberLink) queue() (turns *transport.Turns, done func()) {
 	r := l.cell
-	spread := rand.N(comeBackTime)
+	spread := rand.N(comeBackTime - comeBackCrowd)
 	for {
 		r.mu.Lock()
 		linked := slices.ContainsFunc(r.mu.links, (*memberLink).open)
@@ -37,7 +38,7 @@ func (l *memberLink) queue() (turns *transport.Turns, done func()) {
 		switch {
 		case first:
 		case settled:
-			until = r.mu.cutOff.Add(spread)
+			until = r.mu.cutOff.Add(comeBackCrowd + spread)
 		case linked && r.mu.home == nil: // most addresses must lead to a cell that was restored
 			until = r.mu.apart.Add(comeBackNext)
 		case linked && !r.mu.silent: // to who waits for a cell leader as well, most likely
