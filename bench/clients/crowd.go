@@ -10,13 +10,16 @@ import (
 	"net"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/hook"
 )
 
 // crowdArgument makes this program a part of the crowd: addresses follow.
@@ -83,6 +86,10 @@ func (d *driver) comeBack(dir string) (err error) {
 		return err
 	}
 	fmt.Printf("the cell is back after %v\n", time.Since(began).Round(10*time.Millisecond))
+	var firstTerm, lastTerm int
+	if err := d.nodes[0].ask("term", &firstTerm); err != nil {
+		return err
+	}
 	lists := make([]string, len(crowd))
 	if err := all("back %d", func(i int) []any { return []any{&lists[i]} }); err != nil {
 		return err
@@ -116,6 +123,10 @@ func (d *driver) comeBack(dir string) (err error) {
 		return back[max(int(share*float64(len(back)))-1, 0)].Round(10 * time.Millisecond)
 	}
 	fmt.Printf("clients work again: 50 %% after %v, 99 %% after %v, all after %v\n", at(0.5), at(0.99), at(1))
+	if err := d.nodes[0].ask("term", &lastTerm); err != nil {
+		return err
+	}
+	fmt.Printf("%d elections meanwhile\n", lastTerm-firstTerm)
 	half := max(1, runtime.NumCPU()/2)
 	fmt.Printf("processor time until then: members %v, which is %v for a client, and clients %v; each side had %d times %v\n",
 		members.Round(10*time.Millisecond), (members / time.Duration(len(back))).Round(10*time.Microsecond), clients.Round(10*time.Millisecond), half, wall.Round(10*time.Millisecond))
@@ -135,15 +146,87 @@ func (d *driver) comeBack(dir string) (err error) {
 }
 
 // host is a network in which a client has an address of its own: the whole of 127.0.0.0/8 is this machine.
-type host struct{ ip net.IP }
+type host struct {
+	ip    net.IP
+	turns turns
+	hook.Clock
+}
+
+// AfterFunc rounds short waits up. A client with a lock looks at its clock 20 times a second, and 10,000 of them would need more than
+// a processor for that alone. Members notice nothing of it.
+func (h host) AfterFunc(d time.Duration, f func()) (stop func() bool) {
+	return h.Clock.AfterFunc(max(d, time.Second), f)
+}
 
 func (h host) Listen(ctx context.Context, addr string) (net.Listener, error) {
 	return new(net.ListenConfig).Listen(ctx, "tcp", addr)
 }
 
 func (h host) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	c := new(politeConn)
+	select {
+	case h.turns.hello <- struct{}{}:
+		c.turn, c.turns = h.turns.hello, h.turns
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	runtime.Gosched()
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: h.ip}}
-	return d.DialContext(ctx, "tcp", addr)
+	var err error
+	if c.Conn, err = d.DialContext(ctx, "tcp", addr); err != nil {
+		c.yield()
+		return nil, err
+	}
+	return c, nil
+}
+
+// turns let few clients of a process compute their handshakes at a time. On a machine of its own, a client that is connected never waits
+// for the handshakes of others. Here it would wait behind hundreds of them at each step, and its calls would time out.
+type turns struct{ hello, finish chan struct{} }
+
+// politeConn takes a turn for each half of a client's handshake: until it has written its hello, and from the member's answer until it
+// has written again. One goroutine makes the handshake.
+type politeConn struct {
+	net.Conn
+	turns   turns
+	written atomic.Int32
+
+	mu   sync.Mutex
+	turn chan struct{} // in which it has an element; nil = none
+}
+
+func (c *politeConn) yield() {
+	c.mu.Lock()
+	turn := c.turn
+	c.turn = nil
+	c.mu.Unlock()
+	if turn != nil {
+		<-turn
+	}
+}
+
+func (c *politeConn) Read(p []byte) (int, error) {
+	c.yield()
+	n, err := c.Conn.Read(p)
+	if n > 0 && c.written.Load() == 1 {
+		c.turns.finish <- struct{}{}
+		runtime.Gosched()
+		c.mu.Lock()
+		c.turn = c.turns.finish
+		c.mu.Unlock()
+	}
+	return n, err
+}
+
+func (c *politeConn) Write(p []byte) (int, error) {
+	c.written.Add(1)
+	c.yield()
+	return c.Conn.Write(p)
+}
+
+func (c *politeConn) Close() error {
+	c.yield()
+	return c.Conn.Close()
 }
 
 // crowd is many clients in one process.
@@ -157,6 +240,7 @@ type crowd struct {
 }
 
 func beCrowd(addrs string) error {
+	debug.SetGCPercent(400)
 	c := &crowd{addrs: strings.Split(addrs, ",")}
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
 		answer, err := c.answer(in.Text())
@@ -178,10 +262,11 @@ func (c *crowd) answer(question string) (answer string, err error) {
 			return "", err
 		}
 		c.clients, c.locks, c.back = make([]*chubby.Client, n), make([]*chubby.Lock, n), make([]time.Time, n)
+		turns := turns{make(chan struct{}, 8), make(chan struct{}, 8)}
 		return "true", eachIndex(n, func(i int) (err error) {
 			o := chubby.DialOptions{Addrs: c.addrs, Secret: secret}
 			if runtime.GOOS == "linux" {
-				o.Network = host{net.IPv4(127, 1, byte(i/50>>8), byte(i/50))} // as if 50 of them shared a machine
+				o.Network = host{net.IPv4(127, 1, byte(i/50>>8), byte(i/50)), turns, hook.SystemClock()} // as if 50 of them shared a machine
 			}
 			if c.clients[i], err = chubby.Dial(ctx, o); err == nil {
 				c.locks[i], err = c.clients[i].Lock(ctx, fmt.Sprintf("/crowd/%d/%d", part, i))

@@ -13,10 +13,9 @@
 // prints after what time the clients work again, and how many sessions were lost. That time is what a clock shows, from the members'
 // start to each client's first answer, and nothing is subtracted from it.
 //
-// In truth each client has a machine of its own. Here the members have one half of the processors, all three together, and the clients the
-// other, so that neither takes time from the other. On a machine with two processors, 5,000 clients are as many for the members' one as
-// 10,000 are for two. If the clients' half has no time left, the members wait for it, and the result is worse than in truth, never better.
-// It needs Linux.
+// In production each client has a machine of its own. Here the three members share one half of the processors, and the clients share the
+// other half. So on two processors, 5,000 clients are as much work for the members' one processor as 10,000 are for two. If the clients'
+// half is saturated, the members wait for it: the result can be worse than in production, and never better. -return needs Linux.
 package main
 
 import (

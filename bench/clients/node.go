@@ -137,6 +137,8 @@ func answerTo(n *chubby.Node, question string) (answer any, err error) {
 		return true, n.WaitReady(ctx)
 	case "cpu":
 		return int64(cpu()), nil
+	case "term":
+		return n.Status().Term, nil
 	case "leads":
 		return n.Status().Role == chubby.RoleLeader, nil
 	case "hand over":
