@@ -16,7 +16,7 @@ type ClientHandler interface {
 	Leave()
 }
 
-// callLimit is a kind of traffic with places of its own, so that what frees something, and what keeps sessions alive, gets
+// callLimit bounds the running calls of one sort. Each sort has its own, so that what frees something, and what keeps sessions alive, gets
 // through however many writes and reads are running.
 type callLimit struct {
 	perStream int           // calls of one stream that run at a time
@@ -38,14 +38,14 @@ const (
 	maxForwards       = 16384 // frames of one member
 	maxAllForwards    = 1 << 16
 	maxQuestions      = 4    // of one stream of purpose Found
-	maxClientCalls    = 1280 // of one dialled client, of either lane
+	maxClientCalls    = 1280 // of one dialled client, of each sort
 	maxAllClientCalls = 16384
 	maxAllUrgent      = 8192
 	MaxClientWatches  = 16384 // of one dialled client
 	maxAllWatches     = 1 << 20
 )
 
-// newCallLimits gives clients so many places in each of their first two lanes; 0 = as many as one process can bear.
+// newCallLimits gives clients so many places for ordinary calls, and as many for urgent ones; 0 = as many as one process can bear.
 func newCallLimits(places int) callLimits {
 	client, urgent := maxAllClientCalls, maxAllUrgent
 	if places > 0 {
@@ -62,7 +62,7 @@ func newCallLimits(places int) callLimits {
 	}
 }
 
-// of is the lane of a client's call.
+// of is the limit for a client's call.
 func (l *callLimits) of(k wire.Kind) *callLimit {
 	switch k {
 	case wire.KindUrgent, wire.KindRenew, wire.KindContact, wire.KindAttach, wire.KindTrack, wire.KindEnd,

@@ -194,7 +194,7 @@ func commitNoticeOf(g *progress, commit, told uint64) (uint64, bool) {
 }
 
 // composeCommitNotice adds a commit notice to what the append stream s is about to write, if there is something to tell. It runs at the
-// moment of writing, so that one kick serves all commits since the last one, and none is sent when an append says the
+// moment of writing, so that one notice serves all commits since the last one, and none is sent when an append says the
 // same.
 func (p *peer) composeCommitNotice(s *Stream, b []byte) []byte {
 	t := p.t

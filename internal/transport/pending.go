@@ -13,7 +13,7 @@ import (
 // connection of the host that has the most is closed. So whoever holds many drives out its own, and who has something to say
 // says it and goes.
 type pendingConns struct {
-	places chan struct{} // one for each goroutine that serves a connection of the lobby
+	places chan struct{} // one for each goroutine that serves a pending connection
 	mu     struct {
 		sync.Mutex
 		conns []pendingConn // in the order in which they came

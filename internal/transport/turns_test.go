@@ -76,7 +76,7 @@ func TestTurns(t *testing.T) {
 // A few handshakes of a crowd compute at a time, so that raft gets a processor soon, and those of members do not wait behind them.
 func TestHands(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const crowd, hands, took = 20, 2, 10 * time.Millisecond
+		const crowd, computing, took = 20, 2, 10 * time.Millisecond
 		ca := newAuthority(t)
 		var now, most atomic.Int64
 		conf := ca.issue(t, "n2")
@@ -88,8 +88,8 @@ func TestHands(t *testing.T) {
 		}
 		n := memnet.New()
 		x := newTestTransport(t, n, "n2", func(c *Config) { c.Security = mustSecurity(t, conf, nil, "n2") })
-		x.reception.hands = make(chan struct{}, hands)
-		x.reception.know("member")
+		x.handshakes.computing = make(chan struct{}, computing)
+		x.handshakes.know("member")
 		dial := func(host string) error {
 			c, err := n.Host(host).Dial(t.Context(), x.Addr())
 			if err != nil {
@@ -115,7 +115,7 @@ func TestHands(t *testing.T) {
 				}
 			})
 		}
-		for now.Load() < hands {
+		for now.Load() < computing {
 			time.Sleep(time.Millisecond)
 		}
 		began := time.Now()
@@ -126,7 +126,7 @@ func TestHands(t *testing.T) {
 			t.Errorf("a member waits for %v", d)
 		}
 		all.Wait()
-		if n := most.Load(); n != hands+1 {
+		if n := most.Load(); n != computing+1 {
 			t.Errorf("%d compute at a time", n)
 		}
 	})

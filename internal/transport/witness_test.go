@@ -142,7 +142,7 @@ func TestWitnessHeartbeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x, r, id, other := withWitness(t)
 		defer x.Close()
-		beat := func() bool {
+		heartbeat := func() bool {
 			_, ok := soon(func() error {
 				return x.AppendEntries(id, witness.Address, heartbeatFrom(x, 3), new(raft.AppendEntriesResponse))
 			})
@@ -151,19 +151,19 @@ func TestWitnessHeartbeat(t *testing.T) {
 		var hangs atomic.Bool
 		x.c.Stalled = hangs.Load
 		hangs.Store(true)
-		if beat() {
+		if heartbeat() {
 			t.Error("the leader's disk hangs, and the witness keeps it")
 		}
-		if hangs.Store(false); !beat() {
+		if hangs.Store(false); !heartbeat() {
 			t.Error("none while the register answers")
 		}
 		r.fail(errors.New("down"))
 		_ = x.c.Witness.Look(t.Context(), id)
-		if other.heard(); !beat() {
+		if other.heard(); !heartbeat() {
 			t.Error("none while the other node answers")
 		}
 		time.Sleep(2 * testHeartbeat)
-		if beat() {
+		if heartbeat() {
 			t.Error("the register fails, and the other node is silent")
 		}
 	})

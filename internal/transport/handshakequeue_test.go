@@ -9,13 +9,13 @@ import (
 
 // Connections get their handshakes in the order in which they came, and nobody is sent away for somebody else. One host leaves room
 // for others, and members do not wait.
-func TestReception(t *testing.T) {
+func TestHandshakeQueue(t *testing.T) {
 	for name, c := range map[string]struct {
 		come  string // hosts, in order; m is that of a member
-		leave string // those who have a desk and leave, one after the other
+		leave string // those who have a slot and leave, one after the other
 		want  string // who got one, in order
 	}{
-		"free desks":                     {"a b c", "", "a1 b1 c1"},
+		"free slots":                     {"a b c", "", "a1 b1 c1"},
 		"a crowd of hosts waits in line": {"a b c d e f", "a b", "a1 b1 c1 d1 e1 f1"},
 		"one host leaves room":           {"a a a a b", "", "a1 a2 b1"},
 		"and has its turn":               {"a a a a b", "a a", "a1 a2 b1 a3 a4"},
@@ -24,7 +24,7 @@ func TestReception(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newReception(4)
+				r := newHandshakeQueue(4)
 				r.know("m")
 				stop := make(chan struct{})
 				defer close(stop)
@@ -58,13 +58,13 @@ func TestReception(t *testing.T) {
 }
 
 // Who cannot even wait is one of the host that has the most in line, and never who is next.
-func TestReceptionIsFull(t *testing.T) {
+func TestHandshakeQueueIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newReception(1)
+		r := newHandshakeQueue(1)
 		stop := make(chan struct{})
 		defer close(stop)
 		if !r.enter("a", false, stop) {
-			t.Fatal("no desk")
+			t.Fatal("no slot")
 		}
 		sent := make(chan string, 4)
 		for _, host := range []string{"a", "a", "b"} {
