@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"reflect"
 	"runtime"
 	"testing"
 
@@ -22,7 +23,8 @@ func TestNoCallWaitsInMappedMemory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = log.Close() }() // nothing depends on it
+	defer func() { _ = log.Close() }()                                                              // nothing depends on it
+	logDB := (*bbolt.DB)(reflect.ValueOf(log.BoltStore).Elem().FieldByName("conn").UnsafePointer()) // raft-boltdb has no method for it
 	path := filepath.Join(dir, snapFileName)
 	if err := writeBolt(path, nil, nil); err != nil {
 		t.Fatal(err)
@@ -86,7 +88,7 @@ func TestNoCallWaitsInMappedMemory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	forget(log.db, log.handle.file)
+	forget(logDB, log.handle.file)
 	if faults(func() error { return log.BoltStore.GetLog(1000, new(raft.Log)) }) == 0 {
 		t.Skip("the kernel does not forget this file")
 	}
@@ -112,7 +114,7 @@ func TestNoCallWaitsInMappedMemory(t *testing.T) {
 		// The program may have to fetch pages of its own.
 		n := int64(1)
 		for try := uint64(0); n > 0 && try < 3; try++ {
-			forget(log.db, log.handle.file)
+			forget(logDB, log.handle.file)
 			forget(snaps.db, snaps.handle.file)
 			n = faults(func() error { return call(try) })
 		}

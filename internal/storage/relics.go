@@ -32,10 +32,10 @@ type span struct {
 type relic struct {
 	index, term uint64
 	sum, chain  uint64
-	span               // of its stored form in log.db
-	stored      []byte // which is here if it was in the journal
-	before      *relic // the one that it follows, if that was found too
-	begins      uint64 // index of the first one in this row
+	span                  // of its stored form in log.db
+	entry       *raft.Log // nil unless it was found in the journal
+	before      *relic    // the one that it follows, if that was found too
+	begins      uint64    // index of the first one in this row
 }
 
 func (r *relics) inLog(key, value []byte, at int64) error {
@@ -81,11 +81,7 @@ func (r *relics) inJournal(path string) error {
 		}
 		for _, record := range records {
 			for _, e := range record.logs {
-				b, err := appendBoltEntry(nil, e)
-				if err != nil {
-					return err
-				}
-				r.add(e, relic{stored: b})
+				r.add(e, relic{entry: e})
 			}
 		}
 	}

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/chubbygo/chubby/internal/fault"
 	"github.com/chubbygo/chubby/internal/sum"
 )
@@ -93,25 +95,42 @@ func gather(dir, temp string) error {
 	if len(run) > 0 {
 		vote.term = max(vote.term, run[len(run)-1].term)
 	}
-	return writeBolt(filepath.Join(temp, LogFileName), [][]byte{boltLogs, boltConf}, func(put func(bucket, key, value []byte) error) error {
-		err := errors.Join(
-			put(boltConf, keyIdentity, found.records[string(keyIdentity)]),
-			put(boltConf, keyVote, sealRecord(vote.encode())),
-			put(boltConf, keyMark, sealRecord(markRecord{}.encode())),
-			put(boltConf, keyBoot, bootRecord{state: bootLost}.encode()), // what is missing may be anything
-		)
-		for _, e := range run {
-			b := e.stored
-			if err == nil && b == nil {
-				b = make([]byte, e.size)
-				_, err = f.ReadAt(b, e.at)
-			}
-			if err == nil {
-				err = put(boltLogs, binary.BigEndian.AppendUint64(nil, e.index), b)
-			}
-		}
+	to, err := openBoltLog(filepath.Join(temp, LogFileName))
+	if err != nil {
 		return err
-	})
+	}
+	return errors.Join(
+		to.Set(keyIdentity, found.records[string(keyIdentity)]),
+		to.Set(keyVote, sealRecord(vote.encode())),
+		to.Set(keyMark, sealRecord(markRecord{}.encode())),
+		to.Set(keyBoot, bootRecord{state: bootLost}.encode()), // what is missing may be anything
+		copyEntries(f, run, to),
+		to.Close(),
+	)
+}
+
+// copyEntries stores entries that were found in a file or its journal, about a megabyte in one transaction.
+func copyEntries(from io.ReaderAt, run []*relic, to raft.LogStore) error {
+	var batch []*raft.Log
+	size := 0
+	for i, found := range run {
+		e := found.entry
+		if e == nil {
+			b := make([]byte, found.size)
+			if _, err := from.ReadAt(b, found.at); err != nil {
+				return err
+			}
+			e, _ = parseBoltEntry(b) // it was parsed before, and Open checks it again
+		}
+		batch, size = append(batch, e), size+int(entryBytes(e))
+		if size > moveBytes || i == len(run)-1 {
+			if err := to.StoreLogs(batch); err != nil {
+				return err
+			}
+			batch, size = nil, 0
+		}
+	}
+	return nil
 }
 
 // gatherSnapshot makes a file with the newest snapshot of an epoch that is whole, if there is one, and gives its last entry. It looks
