@@ -140,9 +140,9 @@ package member
 // cannot pass the leadership back and forth, because the new leader has room. A follower's level stops no write: its disk matters only when
 // it is asked to lead, or when a write fails.
 //
-// What a cell has filled by itself it gets back by deleting. The deletes stand in the log, and what they deleted in snapshots in
-// a file that does not shrink; so while there is little room, a state that has become smaller is written into a new snapshot at
-// once, and the file anew (compactor.relieves, storage.Store.GiveBack). For that snapshots never take the last 24 MiB of a disk.
+// A cell that has filled its disks gets the space back by deleting. The deletes stand in the log, and the deleted data in the
+// snapshots. So while there is little room, a state that has become smaller is written into a new snapshot at once
+// (compactor.relieves), and storage deletes the large ones. To make this possible, snapshots never take the last 24 MiB of a disk.
 //
 // # When the log is compacted
 //
