@@ -7,8 +7,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"go.etcd.io/bbolt"
-
 	"github.com/chubbygo/chubby/internal/fault"
 )
 
@@ -50,13 +48,7 @@ func lockFile(path string) (release func() error, err error) {
 	if _, err := os.Stat(path); err != nil {
 		return nil, err
 	}
-	o := boltOptions()
-	o.ReadOnly, o.InitialMmapSize = true, 0
-	var db *bbolt.DB
-	err = guard(func() (err error) {
-		db, err = bbolt.Open(path, 0o600, o)
-		return boltError(path, err)
-	})
+	db, err := openBoltReader(path, readAhead{})
 	switch {
 	case errors.Is(err, fault.ErrInUse):
 		return nil, err

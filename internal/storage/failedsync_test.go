@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"go.etcd.io/bbolt"
+
 	"github.com/chubbygo/chubby/internal/iotrace"
 )
 
@@ -29,12 +31,11 @@ func TestFailedSyncIsNotBelieved(t *testing.T) {
 	p := &place{Config: Config{Dir: filepath.Join(shelf, "a"), ID: "n1", Cell: "c"}}
 	s := p.founded(t)
 	store1(t, s, entries(2, 40, 1))
-	snapshot(t, s, 10, 1, blob(1, 3*testChunk))
-	snapshot(t, s, 20, 1, blob(2, 3*testChunk))
-	oldest := s.snap.live[1].ID
+	oldest := snapshot(t, s, 10, 1, blob(1, 3*testChunk))
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
+	addInOneFile(t, p, 20, blob(2, 3*testChunk), true)
 
 	durable := map[string][]byte{}
 	read := func(name string) []byte {
@@ -62,12 +63,11 @@ func TestFailedSyncIsNotBelieved(t *testing.T) {
 		t.Fatal(err)
 	}
 	unsynced(LogFileName, log.noteWhole)
-	snaps, err := openBoltSnap(filepath.Join(p.Dir, snapFileName))
-	if err != nil {
-		t.Fatal(err)
-	}
-	unsynced(snapFileName, func() error { return snaps.remove(oldest) })
-	if err := errors.Join(log.Close(), snaps.close()); err != nil {
+	unsynced(snapFileName, func() error { // as an earlier release, which changes the file in place
+		inOneFile(t, p, func(tx *bbolt.Tx) error { return tx.DeleteBucket([]byte(oldest)) })
+		return nil
+	})
+	if err := log.Close(); err != nil {
 		t.Fatal(err)
 	}
 	durable[journalFileName], durable[journalNoteName] = read(journalFileName), read(journalNoteName)
@@ -115,7 +115,7 @@ func TestFailedSyncIsNotBelieved(t *testing.T) {
 			}
 		}
 	}
-	if cuts[LogFileName] < 3 || cuts[snapFileName] < 3 {
+	if cuts[LogFileName] < 3 || cuts[snapFileName] < 1 {
 		t.Errorf("there were %v syncs", cuts)
 	}
 }

@@ -20,7 +20,6 @@ type readAhead struct {
 	from, to []byte // keys in it
 	writes   bool   // the list of free pages, too
 	deletes  bool   // the keys go; bolt may join what is left with the pages beside it
-	dropped  bool   // the whole bucket goes
 
 	file     io.ReaderAt
 	pageSize int64
@@ -32,7 +31,6 @@ type readAhead struct {
 const (
 	allPages = iota
 	keyPages // those with keys, which are beside their values
-	headPage // the first one
 )
 
 // lastKey is above all that are used.
@@ -64,12 +62,8 @@ func (h *boltHandle) readAhead(r readAhead) {
 		e := b[boltPageHeader+i*boltElement:]
 		at, size := uint64(binary.NativeEndian.Uint32(e[4:])), uint64(binary.NativeEndian.Uint32(e[8:]))
 		if value := at + size; value+8 <= uint64(len(e)) && bytes.Equal(e[at:value], r.bucket) {
-			root, part := binary.NativeEndian.Uint64(e[value:]), allPages
-			if r.dropped {
-				part = headPage
-			}
-			if root != 0 { // else it is in this page
-				r.tree(root, part)
+			if root := binary.NativeEndian.Uint64(e[value:]); root != 0 { // else it is in this page
+				r.tree(root, allPages)
 			}
 			return
 		}

@@ -25,11 +25,10 @@ func TestNoCallWaitsInMappedMemory(t *testing.T) {
 	}
 	defer func() { _ = log.Close() }()                                                              // nothing depends on it
 	logDB := (*bbolt.DB)(reflect.ValueOf(log.BoltStore).Elem().FieldByName("conn").UnsafePointer()) // raft-boltdb has no method for it
-	path := filepath.Join(dir, snapFileName)
-	if err := writeBolt(path, nil, nil); err != nil {
+	if err := emptySnapFile(filepath.Join(dir, snapFileName)); err != nil {
 		t.Fatal(err)
 	}
-	snaps, err := openBoltSnap(path)
+	snaps, err := openSnapDir(dir, log)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +39,7 @@ func TestNoCallWaitsInMappedMemory(t *testing.T) {
 		}
 		return c
 	}
-	names := []string{"a", "b", "c", "d", "e", "f"}
+	names := []string{"a", "b", "c", "d", "e"}
 	add := func(from, to uint64) error {
 		var list []*raft.Log
 		for i := from; i <= to; i++ {
@@ -59,6 +58,9 @@ func TestNoCallWaitsInMappedMemory(t *testing.T) {
 		if err := snaps.append(name, 0, chunks(100)); err != nil {
 			t.Fatal(err)
 		}
+	}
+	if err := snaps.complete("a", []byte("x")); err != nil {
+		t.Fatal(err)
 	}
 
 	faults := func(f func() error) int64 {
@@ -105,17 +107,22 @@ func TestNoCallWaitsInMappedMemory(t *testing.T) {
 		},
 		"a chunk":             func(try uint64) error { _, err := snaps.chunk("a", 30*try); return err },
 		"more of a snapshot":  func(try uint64) error { return snaps.append("b", 100+8*try, chunks(8)) },
-		"a complete snapshot": func(try uint64) error { return snaps.complete(names[try], []byte("x")) },
-		"an old snapshot":     func(try uint64) error { return snaps.remove(names[3+try]) },
-		"all snapshots":       func(uint64) error { _, err := snaps.list(); return err },
-		"what is free":        func(uint64) error { _, err := snaps.held(); return err },
-		"a copy":              func(uint64) error { _, err := snaps.copy(t.Context()); return err },
+		"a complete snapshot": func(try uint64) error { return errors.Join(snaps.retain(), snaps.complete(names[2+try], []byte("x"))) },
 	} {
 		// The program may have to fetch pages of its own.
 		n := int64(1)
 		for try := uint64(0); n > 0 && try < 3; try++ {
 			forget(logDB, log.handle.file)
-			forget(snaps.db, snaps.handle.file)
+			for _, w := range snaps.writers {
+				forget(w.db, w.handle.file)
+			}
+			closed, err := os.Open(snaps.path(snaps.names["a"]))
+			if err == nil {
+				err = errors.Join(unix.Fadvise(int(closed.Fd()), 0, 0, unix.FADV_DONTNEED), closed.Close())
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
 			n = faults(func() error { return call(try) })
 		}
 		if n > 0 {

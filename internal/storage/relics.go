@@ -38,10 +38,10 @@ type relic struct {
 	begins      uint64    // index of the first one in this row
 }
 
-func (r *relics) inLog(key, value []byte, at int64) error {
+func (r *relics) inLog(key, value []byte, at int64) {
 	if e, ok := parseBoltEntry(value); ok && bytes.Equal(key, binary.BigEndian.AppendUint64(nil, e.Index)) {
 		r.add(e, relic{span: span{at, len(value)}})
-		return nil
+		return
 	}
 	b, ok := openRecord(value)
 	switch name := string(key); {
@@ -53,7 +53,6 @@ func (r *relics) inLog(key, value []byte, at int64) error {
 			r.records[name] = bytes.Clone(value)
 		}
 	}
-	return nil
 }
 
 // inJournal adds what is in the journal, also what has moved to log.db: it may be damaged there.

@@ -68,9 +68,7 @@ func gather(dir, temp string) error {
 	}
 	defer func() { _ = f.Close() }() // nothing was written
 	found := relics{records: map[string][]byte{}, journals: map[string]bool{}, entries: map[uint64][]*relic{}}
-	if err := log.each(found.inLog); err != nil {
-		return err
-	}
+	log.each(found.inLog)
 	if err := found.inJournal(in(journalFileName)); err != nil {
 		return err
 	}
@@ -82,7 +80,14 @@ func gather(dir, temp string) error {
 	if err != nil {
 		return err
 	}
-	covered, coveredTerm, err := gatherSnapshot(in(snapFileName), filepath.Join(temp, snapFileName), who.Epoch)
+	snapFiles, err := olderFiles(dir)
+	if err != nil {
+		return err
+	}
+	for i, name := range snapFiles {
+		snapFiles[i] = filepath.Join(dir, name)
+	}
+	covered, coveredTerm, err := gatherSnapshot(append(snapFiles, in(snapFileName)), filepath.Join(temp, snapFileName), who.Epoch)
 	if err != nil {
 		return err
 	}
@@ -133,84 +138,85 @@ func copyEntries(from io.ReaderAt, run []*relic, to raft.LogStore) error {
 	return nil
 }
 
-// gatherSnapshot makes a file with the newest snapshot of an epoch that is whole, if there is one, and gives its last entry. It looks
-// at no more than were kept: what free pages still have may be much older.
-func gatherSnapshot(from, to string, epoch uint64) (index, term uint64, err error) {
-	f, file, err := openPages(from)
-	if errors.Is(err, fs.ErrNotExist) {
-		return 0, 0, writeBolt(to, nil, nil)
-	}
-	if err != nil {
-		return 0, 0, err
-	}
-	defer func() { _ = f.Close() }() // nothing was written
-	var found []snapRelic
-	chunks := map[uint64][]span{} // by number, of all snapshots
-	if err := file.each(func(key, value []byte, at int64) error {
-		if len(key) == 8 && len(value) > 8 {
-			number := binary.BigEndian.Uint64(key)
-			chunks[number] = append(chunks[number], span{at, len(value)})
-			return nil
+// gatherSnapshot makes a file with the newest whole snapshot of an epoch, if the given files have one, and gives its last entry.
+// It looks at no more snapshots than were kept: free pages may hold much older ones.
+func gatherSnapshot(from []string, to string, epoch uint64) (index, term uint64, err error) {
+	found := foundSnapshots{epoch: epoch, chunks: map[uint64][]*io.SectionReader{}}
+	for _, path := range from {
+		f, pages, err := openPages(path)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
 		}
-		b, ok := openRecord(value)
-		var named struct{ ID string }
-		if !ok || !bytes.Equal(key, boltMeta) || json.Unmarshal(b, &named) != nil {
-			return nil
+		if err != nil {
+			return 0, 0, err
 		}
-		m, err := decodeSnapMeta(snapRecord{named.ID, value})
-		if err == nil && m.Epoch == epoch && !slices.ContainsFunc(found, func(o snapRelic) bool { return o.ID == m.ID }) {
-			found = append(found, snapRelic{m, bytes.Clone(value)})
-		}
-		return nil
-	}); err != nil {
-		return 0, 0, err
-	}
-	slices.SortFunc(found, func(a, b snapRelic) int { return newerFirst(a.snapMeta, b.snapMeta) })
-	for _, s := range found[:min(len(found), snapKeep)] {
-		err := writeBolt(to, nil, func(put func(bucket, key, value []byte) error) error {
-			return s.copyChunks(f, chunks, put)
+		defer func() { _ = f.Close() }() // nothing was written
+		pages.each(func(key, value []byte, at int64) {
+			found.add(key, value, io.NewSectionReader(f, at, int64(len(value))))
 		})
-		if err == nil {
-			return s.Index, s.Term, nil
-		}
-		if !errors.Is(err, fault.ErrCorrupt) {
+	}
+	slices.SortFunc(found.list, func(a, b foundSnapshot) int { return newerFirst(a.snapMeta, b.snapMeta) })
+	for _, s := range found.list[:min(len(found.list), snapKeep)] {
+		w, err := newSnapWriter(to)
+		if err != nil {
 			return 0, 0, err
 		}
-		if err := os.Remove(to); err != nil {
+		if err = w.copy(s.ID, s.sealed, found.chunksOf(s.snapMeta)); !errors.Is(err, fault.ErrCorrupt) {
+			return s.Index, s.Term, errors.Join(err, w.close())
+		}
+		if err := w.discard(); err != nil {
 			return 0, 0, err
 		}
 	}
-	return 0, 0, writeBolt(to, nil, nil)
+	return 0, 0, emptySnapFile(to)
 }
 
-// snapRelic is the description of a snapshot that was found, with its stored form.
-type snapRelic struct {
+// foundSnapshots is what the pages of snapshot files hold.
+type foundSnapshots struct {
+	epoch  uint64
+	list   []foundSnapshot                // of that epoch
+	chunks map[uint64][]*io.SectionReader // by number, of all snapshots
+}
+
+// foundSnapshot is the description of a snapshot, with its stored form.
+type foundSnapshot struct {
 	*snapMeta
 	sealed []byte
 }
 
-// copyChunks puts a snapshot into another file. It returns ErrCorrupt if it is not whole.
-func (s snapRelic) copyChunks(file io.ReaderAt, chunks map[uint64][]span, put func(bucket, key, value []byte) error) error {
+// add notes a value if it may be a chunk, or is a description that was not found yet.
+func (f *foundSnapshots) add(key, value []byte, place *io.SectionReader) {
+	if len(key) == 8 && len(value) > 8 {
+		number := binary.BigEndian.Uint64(key)
+		f.chunks[number] = append(f.chunks[number], place)
+		return
+	}
+	b, ok := openRecord(value)
+	var named struct{ ID string }
+	if !ok || !bytes.Equal(key, boltMeta) || json.Unmarshal(b, &named) != nil {
+		return
+	}
+	m, err := decodeSnapMeta(snapRecord{id: named.ID, meta: value})
+	if err == nil && m.Epoch == f.epoch && !slices.ContainsFunc(f.list, func(o foundSnapshot) bool { return o.ID == m.ID }) {
+		f.list = append(f.list, foundSnapshot{m, bytes.Clone(value)})
+	}
+}
+
+// chunksOf gives a function for snapWriter.copy, which returns ErrCorrupt if the snapshot is not whole.
+func (f *foundSnapshots) chunksOf(m *snapMeta) func(number uint64) ([]byte, error) {
 	total, size := sum.New(), int64(0)
-	for number := uint64(0); size < s.Size; number++ {
-		var chunk []byte
-		for _, c := range chunks[number] {
-			b := make([]byte, c.size)
-			if _, err := file.ReadAt(b, c.at); err == nil && binary.BigEndian.Uint64(b) == chunkSum(s.ID, number, b[8:]) {
-				chunk = b
+	return func(number uint64) ([]byte, error) {
+		if size == m.Size && total.Sum64() == m.Sum {
+			return nil, nil
+		}
+		for _, c := range f.chunks[number] {
+			b := make([]byte, c.Size())
+			if _, err := c.ReadAt(b, 0); err == nil && binary.BigEndian.Uint64(b) == chunkSum(m.ID, number, b[8:]) {
+				_, _ = total.Write(b[8:]) // never fails
+				size += c.Size() - 8
+				return b, nil
 			}
 		}
-		if chunk == nil {
-			return damagedf(snapFileName, "snapshot %q lacks chunk %d", s.ID, number)
-		}
-		_, _ = total.Write(chunk[8:]) // never fails
-		size += int64(len(chunk) - 8)
-		if err := put([]byte(s.ID), binary.BigEndian.AppendUint64(nil, number), chunk); err != nil {
-			return err
-		}
+		return nil, damagedf(snapFileName, "snapshot %q lacks chunk %d, or has a wrong checksum", m.ID, number)
 	}
-	if size != s.Size || total.Sum64() != s.Sum {
-		return damagedf(snapFileName, "snapshot %q has a wrong checksum", s.ID)
-	}
-	return put([]byte(s.ID), boltMeta, s.sealed)
 }

@@ -89,10 +89,7 @@ func TestSnapshots(t *testing.T) {
 		}
 		s = p.reopen(t, s)
 		wantSnapshots(t, s, want, last...)
-		records, err := s.snap.file.list()
-		if err != nil || len(records) != 2 {
-			t.Errorf("file holds %d snapshots, %v, want 2", len(records), err)
-		}
+		wantStored(t, s, 2)
 
 		// One of the same index is newer if it was made later; one of a lower index is not.
 		same := snapshot(t, s, 14, 1, []byte("same"))
@@ -105,7 +102,7 @@ func TestSnapshots(t *testing.T) {
 }
 
 // TestSnapshotReaderOutlived has two newer snapshots come while one is read, as when a member is sent it: it is whole, and goes
-// with the next one.
+// afterwards.
 func TestSnapshotReaderOutlived(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
@@ -137,8 +134,8 @@ func TestSnapshotReaderOutlived(t *testing.T) {
 	})
 }
 
-// TestSnapshotFault lets each write of a snapshot fail in turn: the store goes on, the old snapshots stay, a concurrent
-// sink notices that what it wrote is gone, and the next snapshot succeeds.
+// TestSnapshotFault lets each write of a snapshot fail in turn: the store goes on, the old snapshots stay, nothing is left
+// of the new one, and a sink that was begun before it succeeds.
 func TestSnapshotFault(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
@@ -146,14 +143,14 @@ func TestSnapshotFault(t *testing.T) {
 		id := snapshot(t, s, 10, 1, data)
 		want := map[string][]byte{id: data}
 		full := errors.New("no space left on device")
+		other, err := s.Snapshots().Create(raft.SnapshotVersionMax, 11, 1, raft.Configuration{Servers: testFounding().Servers}, 1, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := other.Write(data); err != nil {
+			t.Fatal(err)
+		}
 		for fail := 1; fail <= 4; fail++ { // three batches and the meta
-			other, err := s.Snapshots().Create(1, 98, 1, raft.Configuration{}, 1, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if _, err := other.Write(blob(8, 9*testChunk)); err != nil {
-				t.Fatal(err)
-			}
 			n := 0
 			s.c.Fault = func(string) error {
 				if n++; n == fail {
@@ -176,21 +173,15 @@ func TestSnapshotFault(t *testing.T) {
 			}
 			s.c.Fault = nil
 			wantSnapshots(t, s, want, id)
-			next, err := s.Snapshots().Create(1, 97, 1, raft.Configuration{}, 1, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := other.Close(); !errors.Is(err, errSinkLost) {
-				t.Errorf("close of the other one: %v, want errSinkLost", err)
-			}
-			if err := next.Cancel(); err != nil {
-				t.Error(err)
-			}
+			wantStored(t, s, 2)
 		}
 		if err := s.err(); err != nil {
 			t.Errorf("store failed: %v", err)
 		}
-		id2 := snapshot(t, s, 11, 1, data)
+		if err := other.Close(); err != nil {
+			t.Fatal(err)
+		}
+		id2 := other.ID()
 		want[id2] = data
 		s = p.reopen(t, s)
 		wantSnapshots(t, s, want, id2, id)

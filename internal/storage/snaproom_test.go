@@ -1,0 +1,112 @@
+package storage
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/chubbygo/chubby/internal/fault"
+)
+
+// wantStored checks how many snapshots take room, complete or not: files in a directory, or records on a memory disk.
+func wantStored(t *testing.T, s *Store, want int) {
+	t.Helper()
+	records, err := s.snap.file.list()
+	got := len(records)
+	if s.c.Dir != "" {
+		var files []string
+		files, err = filepath.Glob(filepath.Join(s.c.Dir, snapFileName+"*"))
+		got = len(files)
+	}
+	if err != nil || got != want {
+		t.Errorf("%d snapshots are stored, %v; want %d", got, err, want)
+	}
+}
+
+// A cell has filled its disk and deletes. The space of its large snapshot goes back to the file system while the node runs, but not
+// before the last reader of that snapshot has finished.
+func TestSnapshotsGiveBackDisk(t *testing.T) {
+	p := places(t)["dir"]
+	s := p.founded(t)
+	s.snap.chunk = snapChunkBytes
+	large, small := blob(1, snapSlack+1<<20), blob(2, 1<<10)
+	old := snapshot(t, s, 10, 1, large)
+	_, reader, err := s.Snapshots().Open(old)
+	if err == nil {
+		_, err = reader.Read(make([]byte, 1))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	id := snapshot(t, s, 11, 1, small)
+	wantSnapshots(t, s, map[string][]byte{id: small, old: large}, id, old)
+	if err := reader.Close(); err != nil {
+		t.Fatal(err)
+	}
+	wantSnapshots(t, s, map[string][]byte{id: small}, id)
+	wantStored(t, s, 1)
+	if info, err := os.Stat(filepath.Join(p.Dir, snapFileName)); err != nil || info.Size() > 1<<20 {
+		t.Errorf("snap.db is %+v, %v", info, err)
+	}
+}
+
+// A snapshot that does not fit leaves something of the disk: without that, nobody could delete what fills it. A snapshot that fits
+// into the room of the older one is written however little the disk has.
+func TestSnapshotLeavesRoom(t *testing.T) {
+	p := places(t)["dir"]
+	s := p.founded(t)
+	s.snap.chunk = snapChunkBytes
+	size := int64(snapReserve + 7<<20) // of the disk
+	free := func() (int64, error) {
+		files, err := filepath.Glob(filepath.Join(p.Dir, snapFileName+"*"))
+		left := size
+		for _, f := range files {
+			if info, err := os.Stat(f); err == nil {
+				left -= info.Size()
+			}
+		}
+		return left, err
+	}
+	s.c.Free = free
+	data := blob(1, 3<<20)
+	snapshot(t, s, 10, 1, data)
+	k, err := s.Snapshots().Create(1, 11, 1, raft.Configuration{}, 1, nil)
+	for i := 0; err == nil && i < 30; i++ {
+		_, err = k.Write(data[:1<<20])
+	}
+	if left, _ := free(); !errors.Is(err, fault.ErrNoSpace) || left < snapReserve-4<<20 {
+		t.Errorf("%v with %d bytes left", err, left)
+	}
+	if err := k.Cancel(); err != nil {
+		t.Error(err)
+	}
+	wantStored(t, s, 1)
+	id := snapshot(t, s, 12, 1, data)
+	size = 9 << 20
+	next := snapshot(t, s, 13, 1, data)
+	wantSnapshots(t, s, map[string][]byte{id: data, next: data}, next, id)
+}
+
+// While a node writes a snapshot, the cell leader sends it a newer one. What was written of the first must go, or each such snapshot
+// takes room for as long as the node runs.
+func TestOvertakenSnapshotLeavesNothing(t *testing.T) {
+	both(t, func(t *testing.T, p *place) {
+		s := p.founded(t)
+		k, err := s.Snapshots().Create(1, 50, 1, raft.Configuration{}, 1, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := k.Write(blob(1, 20*testChunk)); err != nil {
+			t.Fatal(err)
+		}
+		snapshot(t, s, 55, 1, blob(2, testChunk))
+		if err := k.Close(); !errors.Is(err, errSnapshotOld) {
+			t.Fatalf("%v, want errSnapshotOld", err)
+		}
+		_ = k.Cancel() // as raft does
+		wantStored(t, s, 1)
+	})
+}

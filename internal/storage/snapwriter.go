@@ -1,0 +1,87 @@
+package storage
+
+import (
+	"errors"
+	"os"
+
+	"go.etcd.io/bbolt"
+)
+
+// snapWriter writes a new snapshot file: a bolt file with a bucket for each snapshot. After an error the file is of no use.
+type snapWriter struct {
+	path   string
+	db     *bbolt.DB
+	handle boltHandle
+}
+
+func newSnapWriter(path string) (*snapWriter, error) {
+	w := &snapWriter{path: path}
+	if err := w.handle.open(path, func(o *bbolt.Options) (err error) {
+		// The order of bolt's writes does not matter: nothing reads the file before all of it is synced.
+		o.NoSync, o.NoGrowSync = true, true
+		w.db, err = bbolt.Open(path, 0o600, o)
+		return err
+	}); err != nil {
+		_ = os.Remove(path) // or the next open does
+		return nil, err
+	}
+	return w, nil
+}
+
+// write stores chunks, the first under the number from, and the description unless it is nil. It syncs each time: one sync of a
+// large file at its end would keep the disk from the journal for long.
+func (w *snapWriter) write(id string, from uint64, chunks [][]byte, meta []byte) error {
+	w.handle.readAhead(readAhead{bucket: []byte(id), from: lastKey, to: lastKey, writes: true})
+	if err := w.db.Update(func(tx *bbolt.Tx) error {
+		b, err := tx.CreateBucketIfNotExists([]byte(id))
+		if err != nil {
+			return err
+		}
+		b.FillPercent = 1 // chunks come in order and stay
+		for i, c := range chunks {
+			err = errors.Join(err, b.Put(logKey(from+uint64(i)), c))
+		}
+		if meta != nil {
+			err = errors.Join(err, b.Put(boltMeta, meta))
+		}
+		return err
+	}); err != nil {
+		return err
+	}
+	return w.handle.file.Sync()
+}
+
+// copy stores a whole snapshot. next gives its chunks, and nil after the last one.
+func (w *snapWriter) copy(id string, meta []byte, next func(number uint64) ([]byte, error)) error {
+	for from := uint64(0); ; from += snapBatch {
+		var chunks [][]byte
+		for i := range uint64(snapBatch) {
+			c, err := next(from + i)
+			if err != nil {
+				return err
+			}
+			if c == nil {
+				return w.write(id, from, chunks, meta)
+			}
+			chunks = append(chunks, c)
+		}
+		if err := w.write(id, from, chunks, nil); err != nil {
+			return err
+		}
+	}
+}
+
+// close is idempotent.
+func (w *snapWriter) close() error { return w.handle.close(w.db.Close) }
+
+// discard closes and deletes the file.
+func (w *snapWriter) discard() error { return errors.Join(w.close(), os.Remove(w.path)) }
+
+// emptySnapFile makes a file without snapshots.
+func emptySnapFile(path string) error {
+	w, err := newSnapWriter(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(w.handle.file.Sync(), w.close())
+}
