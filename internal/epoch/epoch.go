@@ -1,27 +1,28 @@
-// Package epoch begins a cell anew, in another epoch and with one member: from all that one node has, when most of the others
-// are lost for good (Recover), or from a backup (Write, Restore).
+// Package epoch begins a cell anew, in another epoch and with one member. The state comes from all that one node has, when most of
+// the others are lost for good (Recover), or from a backup (Write, Restore).
 //
-// It owns nothing that runs. Each call works in its caller's goroutine, on the files of a node that is closed. What crosses its
-// border is a store's configuration and an immutable state.
+// The package starts no goroutines. Each call works in its caller's goroutine, on the files of a closed node. It takes a store's
+// configuration, and takes or makes an immutable state.
 //
-// # Why nothing of the old cell holds in the new one
+// # Why nothing of the old cell is valid in the new one
 //
-// state.NewEpoch ends all sessions at one command's time, so that no waiter is granted what another one lost, clears the
-// lock-delays, and moves the revision far ahead. Why the leap: Restore goes back in time. The old cell gave numbers after the
-// backup, and clients hold them: in conditions, in handles, as the place where a watch goes on. A cell that counted on from the
-// backup's revision would give the same numbers to other things, and a condition would hold that must not. Sequencers have the
-// epoch for this, the others have not. So the revision begins anew by the clock, see revisionNow.
+// state.NewEpoch ends all sessions in one step, so that no waiter is granted a lock that another session has lost. It also clears
+// the lock-delays, and moves the revision far ahead. The leap is needed because Restore goes back in time. The old cell gave out
+// revisions after the backup, and clients keep them: in conditions, in handles, and as the place where a watch continues. A cell
+// that counted on from the backup's revision would give the same numbers to other things, and a condition would be true that must
+// be false. Sequencers are protected by their epoch, but these numbers have none. So the revision begins anew by the clock, see
+// revisionNow.
 //
-// The old cell cannot touch the new one either: a cell's id is a hash over its epoch and the server ids of its founders, each
-// with its incarnation, and every stream's hello names it and the server addressed. Old members that come back are a majority of
-// their own cell. The two go on side by side, and the epoch in every sequencer tells a resource which is the newer.
+// The old cell cannot change the new one either. A cell's id is a hash over its epoch and the server ids of its founders, each with
+// its incarnation. The hello of every stream names this id and the server addressed. Old members that come back may be a majority
+// of their own cell. Both cells then run side by side, and the epoch in every sequencer tells a resource which is the newer.
 //
 // # Why a crash leaves the old node or the new one
 //
 // Everything is read before anything is written. storage.Store.BeginEpoch then writes the vote, the snapshot, and the identity, in
-// this order. The snapshot carries its epoch and is invisible to a node of another one, so the identity's write, one transaction,
-// changes everything at once: epoch, incarnation, the only founder, which snapshot counts. The snapshot's index is above the
-// log's end, so the log that it replaces goes when the store is next opened, as one does that an installed snapshot covers.
+// this order. The snapshot carries its epoch, and is invisible to a node of another epoch. So the identity's write, one transaction,
+// changes everything at once: the epoch, the incarnation, the only founder, and which snapshot counts. The snapshot's index is above
+// the log's end, so the next open drops the log, as it does after an installed snapshot.
 package epoch
 
 import (

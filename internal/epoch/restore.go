@@ -46,7 +46,7 @@ type Member struct {
 	Fault    func(op string) error // see storage.Config
 }
 
-// Restore makes the only member of a cell that has what the backup in r has. It reads all of that before it touches the disk.
+// Restore makes the only member of a cell that has what the backup in r has. It reads all of that before it writes to the disk.
 func Restore(r io.Reader, m Member) error {
 	// First what costs nothing; whoever makes the directory looks again.
 	if m.Dir != "" {

@@ -1,7 +1,7 @@
-// Package iotrace runs a program, sees every call by which it works on the files of one directory, and can let any of them
-// fail. From what it saw it makes the states in which a power failure may leave the directory. It is for tests.
+// Package iotrace is for tests. It runs a program, records every system call on the files of one directory, and can let any of these
+// calls fail. From the record it makes the states in which a power failure may leave the directory.
 //
-// It needs no rights and no mounts: it traces a child process as a debugger does. Where that is not possible, Run returns
+// The package needs no rights and no mounts: it traces a child process as a debugger does. If that is not possible, Run returns
 // errors.ErrUnsupported.
 package iotrace
 

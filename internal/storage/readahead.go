@@ -7,14 +7,14 @@ import (
 	"sort"
 )
 
-// readAhead says what a transaction is about to touch in a bolt file.
+// readAhead says which parts of a bolt file a transaction is about to use.
 //
-// Bolt sees its file through mapped memory. If a page must come from a disk that hangs, the thread that touches it stands still. To Go
-// it is one that computes, so the garbage collector waits for it, and all other goroutines for that: the whole process stands still.
-// Nobody waits for a thread that hangs in an ordinary read. So the pages are read in this way first, and then the kernel has them.
-// Hardly ever can it have dropped one again in the moment between.
+// Bolt sees its file through mapped memory. If a page must come from a disk that hangs, the thread that needs the page stands still.
+// Go takes that thread for one that computes, so the garbage collector waits for it, and all other goroutines wait for the collector.
+// Nobody waits for a thread that hangs in an ordinary read. So the pages are first read by ordinary calls, and then the kernel has
+// them. It hardly ever drops one again in the moment between.
 //
-// It only reads, and finds no fault: bolt does, right after it. Beside somebody who writes it may take a page for what it was.
+// readAhead only reads, and reports no damage: bolt does, right after it. Beside a writer it may read an outdated page.
 type readAhead struct {
 	bucket   []byte // nil = none
 	from, to []byte // keys in it
@@ -27,7 +27,7 @@ type readAhead struct {
 	page     []byte
 }
 
-// Of pages that belong together bolt touches more or less.
+// Bolt uses all or some of the pages that belong together.
 const (
 	allPages = iota
 	keyPages // those with keys, which are beside their values

@@ -67,7 +67,7 @@ func gather(dir, temp string) error {
 		return err
 	}
 	defer func() { _ = f.Close() }() // nothing was written
-	found := relics{records: map[string][]byte{}, journals: map[string]bool{}, entries: map[uint64][]*relic{}}
+	found := foundLog{records: map[string][]byte{}, journals: map[string]bool{}, entries: map[uint64][]*foundEntry{}}
 	log.each(found.inLog)
 	if err := found.inJournal(in(journalFileName)); err != nil {
 		return err
@@ -115,7 +115,7 @@ func gather(dir, temp string) error {
 }
 
 // copyEntries stores entries that were found in a file or its journal, about a megabyte in one transaction.
-func copyEntries(from io.ReaderAt, run []*relic, to raft.LogStore) error {
+func copyEntries(from io.ReaderAt, run []*foundEntry, to raft.LogStore) error {
 	var batch []*raft.Log
 	size := 0
 	for i, found := range run {

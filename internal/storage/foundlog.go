@@ -15,11 +15,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// relics are what was found of a log, with what its pages held before.
-type relics struct {
+// foundLog is what the pages of a damaged log.db and its journal still have, free pages included.
+type foundLog struct {
 	records  map[string][]byte // sealed, the newest of each
 	journals map[string]bool   // ids of the log's own
-	entries  map[uint64][]*relic
+	entries  map[uint64][]*foundEntry
 }
 
 // span is where a value is in a file.
@@ -28,19 +28,19 @@ type span struct {
 	size int
 }
 
-// relic is an entry that was found, perhaps one that was replaced.
-type relic struct {
+// foundEntry is an entry that was found, perhaps one that was replaced.
+type foundEntry struct {
 	index, term uint64
 	sum, chain  uint64
-	span                  // of its stored form in log.db
-	entry       *raft.Log // nil unless it was found in the journal
-	before      *relic    // the one that it follows, if that was found too
-	begins      uint64    // index of the first one in this row
+	span                    // of its stored form in log.db
+	entry       *raft.Log   // nil unless it was found in the journal
+	before      *foundEntry // the one that it follows, if that was found too
+	begins      uint64      // index of the first one in this run
 }
 
-func (r *relics) inLog(key, value []byte, at int64) {
+func (r *foundLog) inLog(key, value []byte, at int64) {
 	if e, ok := parseBoltEntry(value); ok && bytes.Equal(key, binary.BigEndian.AppendUint64(nil, e.Index)) {
-		r.add(e, relic{span: span{at, len(value)}})
+		r.add(e, foundEntry{span: span{at, len(value)}})
 		return
 	}
 	b, ok := openRecord(value)
@@ -56,7 +56,7 @@ func (r *relics) inLog(key, value []byte, at int64) {
 }
 
 // inJournal adds what is in the journal, also what has moved to log.db: it may be damaged there.
-func (r *relics) inJournal(path string) error {
+func (r *foundLog) inJournal(path string) error {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -80,7 +80,7 @@ func (r *relics) inJournal(path string) error {
 		}
 		for _, record := range records {
 			for _, e := range record.logs {
-				r.add(e, relic{entry: e})
+				r.add(e, foundEntry{entry: e})
 			}
 		}
 	}
@@ -88,12 +88,12 @@ func (r *relics) inJournal(path string) error {
 }
 
 // add keeps an entry if it is what was stored, and not there yet.
-func (r *relics) add(e *raft.Log, found relic) {
+func (r *foundLog) add(e *raft.Log, found foundEntry) {
 	if len(e.Extensions) != 16 || binary.BigEndian.Uint64(e.Extensions) != entrySum(e.Index, e.Term, e.Type, e.Data) {
 		return
 	}
 	found.index, found.term, found.sum, found.chain = e.Index, e.Term, binary.BigEndian.Uint64(e.Extensions), binary.BigEndian.Uint64(e.Extensions[8:])
-	if slices.ContainsFunc(r.entries[e.Index], func(o *relic) bool { return o.chain == found.chain }) {
+	if slices.ContainsFunc(r.entries[e.Index], func(o *foundEntry) bool { return o.chain == found.chain }) {
 		return
 	}
 	r.entries[e.Index] = append(r.entries[e.Index], &found)
@@ -101,8 +101,8 @@ func (r *relics) add(e *raft.Log, found relic) {
 
 // run gives the entries with which the log goes on behind a snapshot, 0 = there is none, as far as they follow each other without a
 // gap. Of several logs, of which one has replaced another, it is the newest: raft's own rule for that is term, then index.
-func (r *relics) run(covered, term uint64) (run []*relic) {
-	var last *relic
+func (r *foundLog) run(covered, term uint64) (run []*foundEntry) {
+	var last *foundEntry
 	for _, index := range slices.Sorted(maps.Keys(r.entries)) {
 		for _, e := range r.entries[index] {
 			e.begins = index
@@ -126,13 +126,13 @@ func (r *relics) run(covered, term uint64) (run []*relic) {
 	return run
 }
 
-func (r *relics) vote() voteRecord {
+func (r *foundLog) vote() voteRecord {
 	b, _ := openRecord(r.records[string(keyVote)])
 	v, _ := decodeVote(b)
 	return v
 }
 
-func (r *relics) mark() markRecord {
+func (r *foundLog) mark() markRecord {
 	b, _ := openRecord(r.records[string(keyMark)])
 	m, _ := decodeMark(b)
 	return m
