@@ -4,7 +4,7 @@ import "time"
 
 // Who may cache until when, and what a new leader waits for.
 
-// ServeMembers lets members of the cell cache, who are waited for so long from the receipt of a wish on.
+// ServeMembers lets members of the cell cache, who are waited for so long from the receipt of a call on.
 func (r *Registry) ServeMembers(length time.Duration) { r.memberLease = length }
 
 // terms gives how long a client is waited for, and how long its invalidations may take before it gets no longer lease.
@@ -15,7 +15,7 @@ func (r *Registry) terms(session uint64) (length, patient time.Duration) {
 	return LeaderLease, patience
 }
 
-// AwaitFlush begins the wait for the caching sessions that the term found: until each says that it holds nothing of a
+// AwaitFlush begins the wait for the caching sessions that the term found: until each says that it has nothing of a
 // former term, or until until, when all that a former leader granted is over.
 func (r *Registry) AwaitFlush(sessions []uint64, until time.Duration) {
 	for _, s := range sessions {
@@ -27,9 +27,9 @@ func (r *Registry) AwaitFlush(sessions []uint64, until time.Duration) {
 // Awaited reports whether the session is one of those. It has to be told of this term at once.
 func (r *Registry) Awaited(session uint64) bool { return r.flush[session] }
 
-// Flushed takes in under which term's lease the session says that it holds what it holds. If that is this one, it has
-// dropped everything of earlier terms when it heard of it, and will take no answer of theirs. That it holds nothing at
-// all, in no term, says less: an earlier term's answer may be on its way.
+// Flushed takes in the term of the lease under which the session caches. If that is this term, the client has dropped everything of
+// earlier terms, and will take no answer of theirs. An empty cache without a term is not enough: an earlier term's answer may be on
+// its way.
 func (r *Registry) Flushed(session, term uint64) {
 	if term == r.term {
 		delete(r.flush, session)
@@ -53,7 +53,7 @@ func (r *Registry) client(session uint64, now time.Duration) *client {
 	return c
 }
 
-// lapsed reports whether the client's lease is over, and then forgets the client: it holds nothing.
+// lapsed reports whether the client's lease is over, and then forgets the client: its cache is empty.
 func (r *Registry) lapsed(c *client, now time.Duration) bool {
 	if now < c.deadline {
 		return false
@@ -79,7 +79,7 @@ func (r *Registry) forget(c *client) {
 	for _, inv := range c.queue {
 		r.dropped(inv)
 	}
-	for _, reg := range c.held {
+	for _, reg := range c.registered {
 		r.remove(reg)
 	}
 }
@@ -104,7 +104,7 @@ func (r *Registry) Next() (at time.Duration, ok bool) {
 func (r *Registry) EmptyMembers(now time.Duration) bool {
 	empty := true
 	for session, c := range r.clients {
-		if session&Member != 0 && !r.lapsed(c, now) && len(c.held) > 0 {
+		if session&Member != 0 && !r.lapsed(c, now) && len(c.registered) > 0 {
 			r.empty(c, now)
 			empty = false
 		}
@@ -112,7 +112,7 @@ func (r *Registry) EmptyMembers(now time.Duration) bool {
 	return empty
 }
 
-// Renew extends the session's lease, or begins one, from the receipt of its wish. The caller tells the client only if
+// Renew extends the session's lease, or begins one, from the receipt of its call. The caller tells the client only if
 // this leader led after the receipt; counting longer than the client does is safe. A client that left an invalidation
 // unacknowledged for too long gets nothing, so that nobody waits for it longer than a lease and patience.
 func (r *Registry) Renew(session uint64, received, now time.Duration) (l Lease, ok bool) {
@@ -123,7 +123,7 @@ func (r *Registry) Renew(session uint64, received, now time.Duration) (l Lease, 
 		return Lease{r.term, 0}, false
 	case c == nil:
 		r.lastLease++
-		c = &client{session: session, lease: r.lastLease, held: make(map[string]*registration)}
+		c = &client{session: session, lease: r.lastLease, registered: make(map[string]*registration)}
 		r.clients[session] = c
 	case len(c.queue) > 0 && now-c.queue[0].at > patient:
 		return Lease{r.term, c.lease}, false

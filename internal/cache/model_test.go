@@ -123,13 +123,13 @@ type leader struct {
 	clock   skewed
 	term    uint64
 	deposed time.Duration // 0 = not
-	held    map[*WriteSet]*proposal
+	aside   map[*WriteSet]*proposal
 	waiting []*proposal // for the gate
 	offered []*proposal // in the log, not applied
 }
 
 type proposal struct {
-	touch   *WriteSet
+	writes  *WriteSet
 	apply   func()
 	begun   time.Duration // leader's clock
 	ends    bool
@@ -183,7 +183,7 @@ func (w *world) check() {
 			continue
 		}
 		for path, x := range c.store.items {
-			if have := int(x.Entry.Stat.Revision); have != w.version[path] {
+			if have := int(x.entry.Stat.Revision); have != w.version[path] {
 				w.failure = fmt.Sprintf("client %d holds version %d of %s, which is at %d", c.session, have, path, w.version[path])
 			}
 		}
@@ -253,7 +253,7 @@ func (w *world) elect() {
 		}
 		old.offered = nil
 	}
-	l := &leader{w: w, clock: w.clock(), term: uint64(len(w.leaders) + 1), held: make(map[*WriteSet]*proposal)}
+	l := &leader{w: w, clock: w.clock(), term: uint64(len(w.leaders) + 1), aside: make(map[*WriteSet]*proposal)}
 	l.r = NewRegistry(l.term, func(session uint64) (list []string) {
 		for path, s := range w.owner {
 			if s == session {
@@ -299,8 +299,8 @@ func (l *leader) settle() {
 	}
 	for ready := l.r.Ready(); len(ready) > 0; ready = l.r.Ready() {
 		for _, t := range ready {
-			if p := l.held[t]; p != nil {
-				delete(l.held, t)
+			if p := l.aside[t]; p != nil {
+				delete(l.aside, t)
 				// A tick may be late by 50 ms, and commands that end sessions wait for others first.
 				if wait := l.clock.now() - p.begun; wait > LeaderLease+patience+60*time.Millisecond && !p.ends {
 					l.w.failure = fmt.Sprintf("a command waited for %v", wait)
@@ -330,16 +330,16 @@ func (l *leader) begin(p *proposal) {
 		l.offer(p)
 		return
 	}
-	p.touch = Of(&p.command)
-	switch l.r.Begin(p.touch, p.begun) {
+	p.writes = Of(&p.command)
+	switch l.r.Begin(p.writes, p.begun) {
 	case Go:
 		l.offer(p)
 	case Wait:
 		l.w.tally.Waited++
-		l.held[p.touch] = p
-		l.r.Arm(p.touch)
+		l.aside[p.writes] = p
+		l.r.Arm(p.writes)
 	case Refuse:
-		p.touch = nil
+		p.writes = nil
 	}
 }
 
@@ -350,10 +350,10 @@ func (l *leader) offer(p *proposal) {
 			l.offered = slices.Delete(l.offered, i, i+1)
 			p.apply()
 			l.w.after(time.Duration(l.w.rng.Int64N(int64(time.Millisecond))), func() {
-				if p.touch == nil {
+				if p.writes == nil {
 					l.r.EndUntracked(l.clock.now())
 				} else {
-					l.r.End(p.touch, l.clock.now())
+					l.r.End(p.writes, l.clock.now())
 				}
 				l.settle()
 			})
@@ -404,12 +404,11 @@ func (w *world) write() {
 		p.apply = func() {
 			change(c.Path)
 			// What is missing above comes into being, and is no file.
-			ancestors(c.Path, func(a string) bool {
+			for a := parent(c.Path); a != ""; a = parent(a) {
 				if slices.Contains(w.paths, a) && w.rng.IntN(4) == 0 {
 					change(a)
 				}
-				return true
-			})
+			}
 		}
 	}
 	l := w.leader()
@@ -500,8 +499,8 @@ func (c *modelClient) get(path string) {
 						c.store.Cancel(wish)
 						return
 					}
-					var i Item
-					i.Entry.Stat.Revision = uint64(version)
+					var i command.Entry
+					i.Stat.Revision = uint64(version)
 					if c.store.Fill(wish, lease, fill.Number, i, c.clock.now()) {
 						c.w.tally.Kept++
 					} else {
@@ -515,7 +514,7 @@ func (c *modelClient) get(path string) {
 
 // keep renews the lease.
 func (c *modelClient) keep() {
-	h, _ := c.store.Holding(c.peer)
+	h, _ := c.store.Report(c.peer)
 	sent := c.clock.now()
 	c.send(h, func(l *leader) {
 		lease, granted := c.renewed(l)
@@ -548,7 +547,7 @@ func (c *modelClient) own(path string, index int) int {
 
 // poll waits for invalidations, acknowledging those before.
 func (c *modelClient) poll() {
-	h, _ := c.store.Holding(c.peer)
+	h, _ := c.store.Report(c.peer)
 	c.polling++
 	mine := c.polling
 	again := func() {
@@ -585,7 +584,7 @@ func (c *modelClient) news(l *leader) {
 }
 
 // send brings a question to the leader that c asks; it may get lost, and then lost is called.
-func (c *modelClient) send(h Holding, arrive func(*leader), lost func()) {
+func (c *modelClient) send(h Report, arrive func(*leader), lost func()) {
 	to := c.member
 	if c.w.rng.IntN(50) == 0 {
 		c.w.after(time.Second, func() { c.awake(lost) })

@@ -41,7 +41,7 @@ func TestRegistryWaits(t *testing.T) {
 	if got, want := r.News(), []uint64{1, 2}; !slices.Equal(got, want) {
 		t.Errorf("news for %v, want %v", got, want)
 	}
-	if got, want := r.Pending(1, l1, 0), []Invalidation{{1, "/f"}}; !slices.Equal(got, want) {
+	if got, want := r.Pending(1, l1, 0), []Invalidation{{Number: 1, Path: "/f"}}; !slices.Equal(got, want) {
 		t.Errorf("pending %v, want %v", got, want)
 	}
 	for _, bad := range []Lease{{}, {4, l1.ID}, {5, l1.ID + 1}} {
@@ -151,7 +151,7 @@ func TestRegistryBounds(t *testing.T) {
 	if _, ok := r.Register(1, "/g", 0); ok {
 		t.Error("a place too many")
 	}
-	if got, want := r.Pending(1, l, 0), []Invalidation{{1, ""}}; !slices.Equal(got, want) {
+	if got, want := r.Pending(1, l, 0), []Invalidation{{Number: 1, Path: ""}}; !slices.Equal(got, want) {
 		t.Errorf("pending %v, want %v", got, want)
 	}
 	r.Acknowledge(1, l, 1, 0)
@@ -258,7 +258,7 @@ func TestRegistryMembers(t *testing.T) {
 	if r.EmptyMembers(time.Millisecond) || len(r.Pending(1, Lease{1, 1}, 0)) > 0 {
 		t.Error("members are empty at once, or a session is emptied")
 	}
-	if got, want := r.Pending(Member, a, 0), []Invalidation{{1, ""}}; !slices.Equal(got, want) {
+	if got, want := r.Pending(Member, a, 0), []Invalidation{{Number: 1, Path: ""}}; !slices.Equal(got, want) {
 		t.Errorf("pending %v, want %v", got, want)
 	}
 	r.Acknowledge(Member, a, 1, time.Millisecond)

@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,20 +19,14 @@ type Store struct {
 	ring    item // ring.next is the newest, ring.prev the oldest
 	bytes   int64
 	lease   Lease
-	until   time.Duration      // the lease's end
-	dropped uint64             // number of the newest invalidation that was done under lease
-	peer    uint64             // counts changes of the leader that is asked; answers of a former one are void
-	asked   map[string][]*Wish // fills on their way
-}
-
-// Item is what is cached about a path.
-type Item struct {
-	Entry  command.Entry // Data must not be changed
-	Exists bool
+	until   time.Duration             // the lease's end
+	dropped uint64                    // number of the newest invalidation that was done under lease
+	peer    uint64                    // counts changes of the leader that is asked; answers of a former one are void
+	asked   map[string][]*PendingFill // fills on their way
 }
 
 type item struct {
-	Item
+	entry      command.Entry // Data must not be changed
 	path       string
 	read       atomic.Bool // since it was the oldest, or since it came: it gets a second chance
 	prev, next *item
@@ -40,111 +35,103 @@ type item struct {
 // overhead is about what an item costs besides path and contents.
 const overhead = 256
 
-func (i *item) bytes() int64 { return int64(len(i.path)+len(i.Entry.Data)) + overhead }
+func (i *item) bytes() int64 { return int64(len(i.path)+len(i.entry.Data)) + overhead }
 
 // NewStore makes a store of at most max bytes.
 func NewStore(max int64) *Store {
-	s := &Store{max: max, items: make(map[string]*item), asked: make(map[string][]*Wish)}
+	s := &Store{max: max, items: make(map[string]*item), asked: make(map[string][]*PendingFill)}
 	s.ring.prev, s.ring.next = &s.ring, &s.ring
 	return s
 }
 
 // Get gives what is cached about path. It may be used if the clock, read after Get returned, is before until: then the
 // lease stood when Get looked, and the leader would have had it dropped had anything changed.
-func (s *Store) Get(path string) (i Item, until time.Duration, ok bool) {
+func (s *Store) Get(path string) (e command.Entry, until time.Duration, ok bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	x := s.items[path]
 	if x == nil {
-		return Item{}, 0, false
+		return command.Entry{}, 0, false
 	}
 	if !x.read.Load() {
 		x.read.Store(true)
 	}
-	return x.Item, s.until, true
+	return x.entry, s.until, true
 }
 
-// Wish is a fill that was asked for.
-type Wish struct {
+// PendingFill is a fill that was asked for.
+type PendingFill struct {
 	path  string
 	peer  uint64
 	dirty uint64 // number of the newest invalidation of path since
 }
 
-// Ask notes that the client is about to ask the peer for path. Every Wish ends with Fill or Cancel. h is what the question
+// Ask notes that the client is about to ask the peer for path. Every PendingFill ends with Fill or Cancel. h is what the question
 // must carry. w is nil if another peer is asked by now.
-func (s *Store) Ask(path string, peer uint64) (w *Wish, h Holding) {
+func (s *Store) Ask(path string, peer uint64) (w *PendingFill, h Report) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if peer != s.peer {
-		return nil, Holding{}
+		return nil, Report{}
 	}
-	w = &Wish{path: path, peer: s.peer}
+	w = &PendingFill{path: path, peer: s.peer}
 	s.asked[path] = append(s.asked[path], w)
-	return w, s.holding()
+	return w, s.report()
 }
 
-// Asked reports whether a Wish for path is on its way.
+// Asked reports whether a PendingFill for path is on its way.
 func (s *Store) Asked(path string) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return len(s.asked[path]) > 0
 }
 
-// Cancel ends a wish without an answer.
-func (s *Store) Cancel(w *Wish) {
+// Cancel ends w without an answer.
+func (s *Store) Cancel(w *PendingFill) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.forget(w)
 }
 
-func (s *Store) forget(w *Wish) {
-	list := s.asked[w.path]
-	for i, x := range list {
-		if x == w {
-			list[i] = list[len(list)-1]
-			list = list[:len(list)-1]
-			break
-		}
-	}
-	if len(list) == 0 {
+func (s *Store) forget(w *PendingFill) {
+	if list := slices.DeleteFunc(s.asked[w.path], func(x *PendingFill) bool { return x == w }); len(list) == 0 {
 		delete(s.asked, w.path)
 	} else {
 		s.asked[w.path] = list
 	}
 }
 
-// Holding is what the leader has to know of the client with every question: under which lease it holds things, and what
+// Report is what the leader has to know of the client with every question: under which lease it caches, and what
 // it has dropped.
-type Holding struct {
+type Report struct {
 	Lease   Lease
 	Dropped uint64 // all invalidations up to this number
 	Peer    uint64 // who is asked
 }
 
-// Holding gives the present one. It reports false if another peer is asked by now.
-func (s *Store) Holding(peer uint64) (Holding, bool) {
+// Report gives the present one. It reports false if another peer is asked by now.
+func (s *Store) Report(peer uint64) (Report, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.holding(), peer == s.peer
+	return s.report(), peer == s.peer
 }
 
-func (s *Store) holding() Holding { return Holding{s.lease, s.dropped, s.peer} }
+func (s *Store) report() Report { return Report{s.lease, s.dropped, s.peer} }
 
 // Renew notes that the leader, asked as h.Peer, granted the lease until until.
-func (s *Store) Renew(h Holding, lease Lease, until, now time.Duration) {
+func (s *Store) Renew(h Report, lease Lease, until, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if h.Peer != s.peer || !s.adopt(lease) {
 		return
 	}
 	if now >= s.until {
-		s.clear() // the old one ended first, and with it what was held under it
+		s.clear() // the old one ended first, and with it what was cached under it
 	}
 	s.until = max(s.until, until)
 }
 
-// adopt makes lease the present one, with nothing held, if it is newer. It reports whether it is the present one then.
+// adopt makes lease the present one, with an empty cache, if it is newer. It reports whether it is the present one then.
 func (s *Store) adopt(lease Lease) bool {
 	if lease.newer(s.lease) {
 		s.clear()
@@ -158,9 +145,9 @@ func (s *Store) adopt(lease Lease) bool {
 	return lease == s.lease
 }
 
-// Fill ends a wish with what the leader answered: i, registered under lease when the client's newest invalidation was
+// Fill ends w with what the leader answered: e, registered under lease when the client's newest invalidation was
 // number. It reports whether that is kept.
-func (s *Store) Fill(w *Wish, lease Lease, number uint64, i Item, now time.Duration) bool {
+func (s *Store) Fill(w *PendingFill, lease Lease, number uint64, e command.Entry, now time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.forget(w)
@@ -168,7 +155,7 @@ func (s *Store) Fill(w *Wish, lease Lease, number uint64, i Item, now time.Durat
 	if w.peer != s.peer || lease != s.lease || now >= s.until || w.dirty > number {
 		return false
 	}
-	x := &item{Item: i, path: w.path}
+	x := &item{entry: e, path: w.path}
 	if x.bytes() > s.max {
 		return false
 	}
@@ -189,23 +176,16 @@ func (s *Store) Fill(w *Wish, lease Lease, number uint64, i Item, now time.Durat
 	return true
 }
 
-// Invalidate drops what the leader names. Only then may it be told of that, by Holding.
-func (s *Store) Invalidate(h Holding, lease Lease, list []Invalidation) {
+// Invalidate drops what the leader names. Only then may it be told of that, by Report.
+func (s *Store) Invalidate(h Report, lease Lease, list []Invalidation) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if h.Peer != s.peer || !s.adopt(lease) {
 		return
 	}
 	for _, inv := range list {
-		if inv.Number > s.dropped+1 {
-			s.clear() // one is missing, and may have named anything
-			for _, list := range s.asked {
-				for _, w := range list {
-					w.dirty = inv.Number
-				}
-			}
-		}
-		if inv.Path == "" {
+		missed := inv.Number > s.dropped+1 // one is missing, and may have named anything
+		if missed || inv.Path == "" {
 			s.clear()
 			for _, list := range s.asked {
 				for _, w := range list {

@@ -14,7 +14,7 @@ func keep(t *testing.T, s *Store, peer uint64, lease Lease, path string) {
 	t.Helper()
 	w, h := s.Ask(path, peer)
 	s.Renew(h, lease, time.Second, 0)
-	if !s.Fill(w, lease, h.Dropped, Item{Entry: command.Entry{Path: path}}, 0) {
+	if !s.Fill(w, lease, h.Dropped, command.Entry{Path: path}, 0) {
 		t.Fatalf("%s is not kept", path)
 	}
 }
@@ -42,7 +42,7 @@ func TestStoreBound(t *testing.T) {
 		t.Errorf("%d items of %d bytes", s.Len(), s.bytes)
 	}
 	w, h := s.Ask("/big", 0)
-	if s.Fill(w, one, h.Dropped, Item{Entry: command.Entry{Data: make([]byte, 4*overhead)}}, 0) || s.Len() != 3 {
+	if s.Fill(w, one, h.Dropped, command.Entry{Data: make([]byte, 4*overhead)}, 0) || s.Len() != 3 {
 		t.Error("an item larger than the store is kept")
 	}
 	if s.Leave(); s.Len() != 0 || s.bytes != 0 {
@@ -54,26 +54,30 @@ func TestStoreBound(t *testing.T) {
 func TestStoreFill(t *testing.T) {
 	for _, tt := range []struct {
 		name string
-		do   func(s *Store, h Holding)
+		do   func(s *Store, h Report)
 		want bool
 	}{
-		{"nothing happened", func(*Store, Holding) {}, true},
-		{"its path was invalidated later", func(s *Store, h Holding) { s.Invalidate(h, one, []Invalidation{{1, "/x"}, {2, "/f"}}) }, false},
-		{"everything was", func(s *Store, h Holding) { s.Invalidate(h, one, []Invalidation{{1, "/x"}, {2, ""}}) }, false},
-		{"before it was registered", func(s *Store, h Holding) { s.Invalidate(h, one, []Invalidation{{1, "/f"}}) }, true},
-		{"an invalidation is missing", func(s *Store, h Holding) { s.Invalidate(h, one, []Invalidation{{3, "/x"}}) }, false},
-		{"another lease began", func(s *Store, h Holding) { s.Renew(h, Lease{1, 2}, time.Second, 0) }, false},
-		{"another leader is asked", func(s *Store, _ Holding) { s.Leave() }, false},
-		{"of an invalidation to another peer", func(s *Store, h Holding) {
+		{"nothing happened", func(*Store, Report) {}, true},
+		{"its path was invalidated later", func(s *Store, h Report) {
+			s.Invalidate(h, one, []Invalidation{{Number: 1, Path: "/x"}, {Number: 2, Path: "/f"}})
+		}, false},
+		{"everything was", func(s *Store, h Report) {
+			s.Invalidate(h, one, []Invalidation{{Number: 1, Path: "/x"}, {Number: 2, Path: ""}})
+		}, false},
+		{"before it was registered", func(s *Store, h Report) { s.Invalidate(h, one, []Invalidation{{Number: 1, Path: "/f"}}) }, true},
+		{"an invalidation is missing", func(s *Store, h Report) { s.Invalidate(h, one, []Invalidation{{Number: 3, Path: "/x"}}) }, false},
+		{"another lease began", func(s *Store, h Report) { s.Renew(h, Lease{1, 2}, time.Second, 0) }, false},
+		{"another leader is asked", func(s *Store, _ Report) { s.Leave() }, false},
+		{"of an invalidation to another peer", func(s *Store, h Report) {
 			h.Peer++
-			s.Invalidate(h, one, []Invalidation{{1, "/x"}, {2, "/f"}})
+			s.Invalidate(h, one, []Invalidation{{Number: 1, Path: "/x"}, {Number: 2, Path: "/f"}})
 		}, true},
 	} {
 		s := NewStore(1 << 20)
 		w, h := s.Ask("/f", 0)
 		s.Renew(h, one, time.Second, 0)
 		tt.do(s, h)
-		if got := s.Fill(w, one, 1, Item{}, 0); got != tt.want || has(s, "/f") != tt.want {
+		if got := s.Fill(w, one, 1, command.Entry{}, 0); got != tt.want || has(s, "/f") != tt.want {
 			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)
 		}
 		if len(s.asked) > 0 {
@@ -83,29 +87,29 @@ func TestStoreFill(t *testing.T) {
 	s := NewStore(1 << 20)
 	w, h := s.Ask("/f", 0)
 	s.Renew(h, one, time.Second, 0)
-	if s.Fill(w, one, 0, Item{}, time.Second) {
+	if s.Fill(w, one, 0, command.Entry{}, time.Second) {
 		t.Error("kept after the lease")
 	}
 	if w, _ := s.Ask("/f", 7); w != nil {
 		t.Error("a wish to a peer that is not asked")
 	}
-	if _, ok := s.Holding(7); ok {
+	if _, ok := s.Report(7); ok {
 		t.Error("a holding for a peer that is not asked")
 	}
 }
 
-// Dropping comes before the acknowledgement, which is the next Holding; and a lease that ended takes everything along.
+// Dropping comes before the acknowledgement, which is the next Report; and a lease that ended takes everything along.
 func TestStoreDrops(t *testing.T) {
 	s := NewStore(1 << 20)
 	for _, p := range []string{"/a", "/b", "/c"} {
 		keep(t, s, 0, one, p)
 	}
-	h, _ := s.Holding(0)
-	s.Invalidate(h, one, []Invalidation{{1, "/a"}})
-	if h, _ = s.Holding(0); has(s, "/a") || !has(s, "/b") || h.Dropped != 1 || h.Lease != one {
+	h, _ := s.Report(0)
+	s.Invalidate(h, one, []Invalidation{{Number: 1, Path: "/a"}})
+	if h, _ = s.Report(0); has(s, "/a") || !has(s, "/b") || h.Dropped != 1 || h.Lease != one {
 		t.Errorf("after one: /a %v, /b %v, %+v", has(s, "/a"), has(s, "/b"), h)
 	}
-	s.Invalidate(h, Lease{0, 9}, []Invalidation{{2, ""}}) // of an older lease
+	s.Invalidate(h, Lease{0, 9}, []Invalidation{{Number: 2, Path: ""}}) // of an older lease
 	if !has(s, "/b") {
 		t.Error("an older lease's invalidation counts")
 	}
@@ -113,10 +117,10 @@ func TestStoreDrops(t *testing.T) {
 		t.Error("the lease ended before it was renewed, and something is left")
 	}
 	keep(t, s, 0, Lease{2, 1}, "/d")
-	if h, _ = s.Holding(0); h.Dropped != 0 {
+	if h, _ = s.Report(0); h.Dropped != 0 {
 		t.Errorf("a new lease begins with %d dropped", h.Dropped)
 	}
-	s.Invalidate(h, Lease{2, 1}, []Invalidation{{2, "/x"}})
+	s.Invalidate(h, Lease{2, 1}, []Invalidation{{Number: 2, Path: "/x"}})
 	if has(s, "/d") {
 		t.Error("an invalidation is missing, and something is left")
 	}

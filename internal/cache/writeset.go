@@ -8,7 +8,7 @@ import (
 )
 
 // WriteSet is what one command may change of what clients may have cached, from before it is proposed until its outcome is
-// applied or known to be none. It is more rather than less: whether a condition holds or a lock is free is not known
+// applied or known to be none. It is more rather than less: whether a condition is true or a lock is free is not known
 // before the command is executed.
 type WriteSet struct {
 	// Whose command it is, 0 = nobody's. While a session is being ended no other command of it begins.
@@ -59,16 +59,5 @@ func (t *WriteSet) tree(path string) {
 	}
 }
 
-// ancestors calls f for the paths above path, the nearest first, without the root.
-func ancestors(path string, f func(string) bool) {
-	for {
-		cut := strings.LastIndexByte(path, '/')
-		if cut <= 0 {
-			return
-		}
-		path = path[:cut]
-		if !f(path) {
-			return
-		}
-	}
-}
+// parent returns the directory above path, or "" if that is the root.
+func parent(path string) string { return path[:max(0, strings.LastIndexByte(path, '/'))] }

@@ -76,7 +76,7 @@ const (
 	dialPauseMax  = 2 * time.Second
 	steerPauseMin = 100 * time.Millisecond // between looks for a member that is in contact; doubling
 	steerPauseMax = 2 * time.Second
-	callsMax      = 1024 // of one lane and stream; below what a member allows, which ends calls after their answers
+	callsMax      = 1024 // of one stream, and as many urgent ones; below what a member allows, which ends calls after their answers
 )
 
 // errNoMember means that there was no home for a while.
@@ -99,7 +99,7 @@ type Config struct {
 	Allows func(addr string) bool
 }
 
-// Owner is the Client that stands on the cell. Nothing here blocks but EndSessions.
+// Owner is the Client that uses the cell. Nothing here blocks but EndSessions.
 type Owner interface {
 	Sessions() []uint64    // those that live
 	Lease() time.Duration  // the shortest of theirs; 0 = there are none

@@ -66,12 +66,6 @@ func (l *memberLink) queue() (turns *transport.Turns, done func()) {
 			}
 		}
 		r.mu.Unlock()
-		t := time.NewTimer(wait)
-		select {
-		case <-changed:
-		case <-t.C:
-		case <-l.ctx.Done():
-		}
-		t.Stop()
+		sleep(l.ctx, wait, changed)
 	}
 }

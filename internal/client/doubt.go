@@ -63,11 +63,7 @@ func (l *memberLink) attend(c *memberConn) *memberConn {
 			next.stream.Fail(errReplaced)
 			next.stream.Wait()
 		}
-		timer := time.NewTimer(pause.Next())
-		select {
-		case <-timer.C:
-		case <-c.stream.Life().Done():
-			timer.Stop()
+		if !sleep(c.stream.Life(), pause.Next(), nil) {
 			return nil
 		}
 	}

@@ -38,13 +38,7 @@ func (r *Cell) Line(ctx context.Context) (cell.Line, error) {
 		if c := r.leader(ctx, conns); c != nil {
 			return memberLine{c}, nil
 		}
-		t := time.NewTimer(linePause)
-		select {
-		case <-changed:
-			t.Stop()
-		case <-t.C:
-		case <-ctx.Done():
-			t.Stop()
+		if !sleep(ctx, linePause, changed) {
 			return nil, ctx.Err()
 		}
 	}

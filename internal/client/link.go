@@ -88,14 +88,21 @@ func (l *memberLink) run() {
 		}
 		again := pause.Next()
 		r.opts.Logger.Debug("not connected to a member", "addr", l.addr, "err", err, "retry", again)
-		t := time.NewTimer(again)
-		select {
-		case <-t.C:
-		case <-l.ctx.Done():
-			t.Stop()
+		if !sleep(l.ctx, again, nil) {
 			return
 		}
 	}
+}
+
+// sleep waits for d, or until wake is closed. It reports false if ctx has ended first.
+func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
+	select {
+	case <-time.After(d):
+	case <-wake:
+	case <-ctx.Done():
+		return false
+	}
+	return true
 }
 
 // connect opens the stream and asks the member what the Client must know. See DialClient for turns.
@@ -198,7 +205,7 @@ func (c *memberConn) call(ctx context.Context, k wire.Kind, payload []byte, pati
 			look, after = c.look, d
 		}
 	}
-	b, err := c.stream.CallAndLook(ctx, patience, after, look, k, payload)
+	b, err := c.stream.CallWithin(ctx, patience, after, look, k, payload)
 	if errors.Is(err, transport.ErrSilent) {
 		if patience >= wire.CallTime { // and not just slow to say whether it is in contact
 			c.stream.Fail(err)

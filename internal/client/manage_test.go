@@ -135,7 +135,7 @@ func TestProbeOfOlderNode(t *testing.T) {
 			}
 			return nil, transport.ErrNoHandler
 		})
-		told := client.Probe(within(t, time.Minute), older, []string{"a:1"})
+		told := client.Probe(within(t, time.Minute), older, []string{"a:1"}, nil)
 		if err := told[0].Err; !errors.Is(err, fault.ErrConflict) || !strings.Contains(err.Error(), `node "web-0" of cell "orders" has an older release`) {
 			t.Errorf("an older release: %v", err)
 		}
@@ -146,7 +146,7 @@ func TestProbeOfOlderNode(t *testing.T) {
 			}
 			return []byte("{}"), nil
 		})
-		if told := client.Probe(within(t, time.Minute), starting, []string{"a:1"}); told[0].Err != nil || string(told[0].Status) != "{}" {
+		if told := client.Probe(within(t, time.Minute), starting, []string{"a:1"}, nil); told[0].Err != nil || string(told[0].Status) != "{}" {
 			t.Errorf("a node that was starting: %s, %v", told[0].Status, told[0].Err)
 		}
 	})

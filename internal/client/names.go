@@ -41,12 +41,7 @@ func (r *Cell) inquire(c *memberConn) bool {
 			r.change() // for Meet, which waits for what came of it
 		}()
 		r.learn(c)
-		t := time.NewTimer(learnPause)
-		defer t.Stop()
-		select {
-		case <-t.C:
-		case <-r.ctx.Done():
-		}
+		sleep(r.ctx, learnPause, nil)
 	})
 	if !begun {
 		r.learning.Store(false)

@@ -24,7 +24,7 @@ const (
 	probePause = 50 * time.Millisecond
 )
 
-// Asker is how a node is asked that is known by its address alone. *transport.Transport is one, and has the comment.
+// Asker asks a node that is known by its address alone; see transport.Transport.CallAddr.
 type Asker interface {
 	CallAddr(ctx context.Context, addr string, k wire.Kind, payload []byte) (transport.PeerInfo, []byte, error)
 }
@@ -37,15 +37,13 @@ func (r *Cell) Probe(ctx context.Context) []cell.Told {
 		addrs = append(addrs, l.addr)
 	}
 	r.mu.Unlock()
-	return Probe(ctx, r.transport, addrs)
+	return Probe(ctx, r.transport, addrs, nil)
 }
 
 // Probe asks the node at each of addrs for what it knows of itself: alone and at the same time, so that a silent one delays no
 // other. It gives the answers in the order of addrs, no later than ctx ends.
-func Probe(ctx context.Context, t Asker, addrs []string) []cell.Told { return Ask(ctx, t, addrs, nil) }
-
-// Ask is Probe with a question, which a node of an older release does not see.
-func Ask(ctx context.Context, t Asker, addrs []string, question []byte) []cell.Told {
+// The question may be nil; a node of an older release ignores it.
+func Probe(ctx context.Context, t Asker, addrs []string, question []byte) []cell.Told {
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
 	all := make([]cell.Told, len(addrs))
@@ -76,11 +74,7 @@ func probe(ctx context.Context, t Asker, addr string, question []byte) ([]byte, 
 		case !passes:
 			return nil, trouble(err)
 		}
-		pause := time.NewTimer(pace.Jitter(probePause))
-		select {
-		case <-pause.C:
-		case <-ctx.Done():
-			pause.Stop()
+		if !sleep(ctx, pace.Jitter(probePause), nil) {
 			return nil, silent(ctx, err)
 		}
 	}

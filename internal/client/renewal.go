@@ -21,12 +21,7 @@ func fallIn(ctx context.Context) {
 	if end, ok := ctx.Deadline(); !ok || time.Until(end) < 10*pace.Tick {
 		return
 	}
-	t := time.NewTimer(pace.Together(pace.Tick))
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	}
+	sleep(ctx, pace.Together(pace.Tick), nil)
 }
 
 // soon is longer than a KeepAlive takes where all is well: its member gathers those of its clients for up to a pace.Tick.

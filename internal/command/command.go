@@ -1,4 +1,4 @@
-// Package command defines what the log of a cell holds: commands, their results, and the versioned encoding of both.
+// Package command defines the contents of a cell's log: commands, their results, and the versioned encoding of both.
 //
 // A command carries everything that its execution needs. Ids, nonces and durations are drawn by whoever proposes it,
 // because Apply has neither clock nor randomness.
@@ -98,13 +98,13 @@ type Command struct {
 	Grace   uint64 // milliseconds
 	Caching bool   // the session's client keeps a consistent cache
 
-	Conds []Cond // about Path; all must hold
+	Conds []Cond // about Path; all must be true
 	If    []Cond // KindTxn
 	Then  []Op
 	Else  []Op
 }
 
-// ACL holds the names of an entry's access control lists; an empty one is that of the entry's parent.
+// ACL has the names of an entry's access control lists; an empty one is that of the entry's parent.
 type ACL struct{ Read, Write, Change string }
 
 // Right is what an ACL grants. Rights cross log and wire: append at the end, do not renumber.
@@ -240,7 +240,7 @@ type Result struct {
 	Queued     bool   // Lock: waiting in the queue
 	Slot       uint32 // AssignSlot
 	Floor      uint64 // OpenSession with SessionRefused: ids up to this one are used up
-	Succeeded  bool   // Txn: all of If held; Open: the entry was made
+	Succeeded  bool   // Txn: all of If were true; Open: the entry was made
 	Entries    []Entry
 	Seal       []byte // Open: of the handle's text; see state.State.Seal
 }

@@ -40,20 +40,20 @@ func Append(dst []byte, c *Command) []byte {
 		dst = binary.AppendUvarint(dst, c.Term)
 		return binary.AppendUvarint(dst, uint64(c.Level))
 	case KindAssignSlot:
-		return appendString(dst, c.Node)
+		return appendBytes(dst, c.Node)
 	case KindOpenSession:
 		dst = binary.AppendUvarint(dst, c.Session)
-		dst = appendString(dst, c.Principal)
+		dst = appendBytes(dst, c.Principal)
 		dst = append(dst, c.Nonce[:]...)
 		dst = binary.AppendUvarint(dst, uint64(c.Slot))
-		dst = appendString(dst, c.Name)
-		dst = appendString(dst, c.Node)
+		dst = appendBytes(dst, c.Name)
+		dst = appendBytes(dst, c.Node)
 		dst = binary.AppendUvarint(dst, c.Lease)
 		dst = binary.AppendUvarint(dst, c.Grace)
 		return append(dst, flags(c.Caching, flagCaching))
 	case KindCloseSession:
 		dst = binary.AppendUvarint(dst, c.Session)
-		return appendString(dst, c.Principal)
+		return appendBytes(dst, c.Principal)
 	case KindExpireSessions:
 		dst = binary.AppendUvarint(dst, c.Term)
 		dst = binary.AppendUvarint(dst, uint64(len(c.Sessions)))
@@ -63,7 +63,7 @@ func Append(dst []byte, c *Command) []byte {
 		return dst
 	case KindClearDelay:
 		dst = binary.AppendUvarint(dst, c.Term)
-		dst = appendString(dst, c.Path)
+		dst = appendBytes(dst, c.Path)
 		return binary.AppendUvarint(dst, c.Generation)
 	case KindCellKey:
 		return append(dst, c.Key[:]...)
@@ -78,13 +78,13 @@ func Append(dst []byte, c *Command) []byte {
 	dst = binary.AppendUvarint(dst, c.Session)
 	dst = binary.AppendUvarint(dst, c.Seq)
 	dst = binary.AppendUvarint(dst, c.AckedBelow)
-	dst = appendString(dst, c.Principal)
+	dst = appendBytes(dst, c.Principal)
 	if c.Kind == KindTxn {
 		dst = appendConds(dst, c.If)
 		dst = appendOps(dst, c.Then)
 		return appendOps(dst, c.Else)
 	}
-	dst = appendString(dst, c.Path)
+	dst = appendBytes(dst, c.Path)
 	switch c.Kind {
 	case KindSet:
 		dst = appendBytes(dst, c.Data)
@@ -145,7 +145,7 @@ func appendConds(dst []byte, conds []Cond) []byte {
 			dst = appendSequencer(dst, &c.Sequencer)
 			continue
 		}
-		dst = appendString(dst, c.Path)
+		dst = appendBytes(dst, c.Path)
 		switch c.Kind {
 		case CondGeneration, CondInstance:
 			dst = binary.AppendUvarint(dst, c.Generation)
@@ -161,7 +161,7 @@ func appendOps(dst []byte, ops []Op) []byte {
 	for i := range ops {
 		o := &ops[i]
 		dst = append(dst, byte(o.Kind))
-		dst = appendString(dst, o.Path)
+		dst = appendBytes(dst, o.Path)
 		switch o.Kind {
 		case OpSet:
 			dst = appendBytes(dst, o.Data)
@@ -193,29 +193,25 @@ func appendMaking(dst []byte, dir, ephemeral bool, acl ACL, more byte) []byte {
 func appendPaths(dst []byte, paths []string) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(paths)))
 	for _, path := range paths {
-		dst = appendString(dst, path)
+		dst = appendBytes(dst, path)
 	}
 	return dst
 }
 
 func appendACL(dst []byte, a *ACL) []byte {
-	return appendString(appendString(appendString(dst, a.Read), a.Write), a.Change)
+	return appendBytes(appendBytes(appendBytes(dst, a.Read), a.Write), a.Change)
 }
 
 // appendSequencer writes no checksum: the log has its own.
 func appendSequencer(dst []byte, s *fence.Sequencer) []byte {
-	dst = appendString(dst, s.Cell)
+	dst = appendBytes(dst, s.Cell)
 	dst = binary.AppendUvarint(dst, s.Epoch)
-	dst = appendString(dst, s.Path)
+	dst = appendBytes(dst, s.Path)
 	dst = append(dst, byte(s.Mode))
 	return binary.AppendUvarint(dst, s.Generation)
 }
 
-func appendString(dst []byte, s string) []byte {
-	return append(binary.AppendUvarint(dst, uint64(len(s))), s...)
-}
-
-func appendBytes(dst, b []byte) []byte {
+func appendBytes[T []byte | string](dst []byte, b T) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(b))), b...)
 }
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// LogEntry is what one entry of the log holds: commands that were proposed together, and who proposed them.
+// LogEntry is the contents of one entry of the log: commands that were proposed together, and who proposed them.
 //
 // Its encoding is the version byte, Origin in 8 bytes little endian, Number and N as uvarints, then each command as a
 // uvarint length and its bytes.

@@ -31,15 +31,6 @@ const (
 	ReachTree                   // all that is there and below: it comes, goes, or gets other rights
 )
 
-// head is what a command's encoding begins with.
-type head uint8
-
-const (
-	headNone    head = iota + 1 // its own fields
-	headSession                 // Session, Principal
-	headNumber                  // Session, Seq, AckedBelow, Principal: it is executed once for each (Session, Seq)
-)
-
 // growth is what a command can do to the size of the state.
 type growth uint8
 
@@ -69,39 +60,38 @@ type kindRow struct {
 	name   string
 	level  uint32 // the first feature level that has it
 	sender Sender
-	head   head
 	growth growth
 	writes writes
 }
 
 var kinds = [256]kindRow{
-	KindBarrier:        {"barrier", 1, ByLeader, headNone, growsNever, writesNothing},
-	KindAssignSlot:     {"assign slot", 1, ByMember, headNone, growsNever, writesNothing},
-	KindOpenSession:    {"open session", 1, ByMember, headSession, growsNever, writesNothing},
-	KindCloseSession:   {"close session", 1, BySession, headSession, givesBack, writesSessions},
-	KindExpireSessions: {"expire sessions", 1, ByLeader, headNone, growsNever, writesSessions},
-	KindClearDelay:     {"clear delay", 1, ByLeader, headNone, growsNever, writesEntry}, // the next holder may publish
-	KindSet:            {"set", 1, BySession, headNumber, growsAlways, writesEntry},
-	KindCreate:         {"create", 1, BySession, headNumber, growsAlways, writesTree},
-	KindCompareAndSwap: {"compare-and-swap", 1, BySession, headNumber, growsAlways, writesEntry},
-	KindAdd:            {"add", 1, BySession, headNumber, growsNever, writesEntry},
-	KindSub:            {"sub", 1, BySession, headNumber, growsNever, writesEntry},
-	KindDelete:         {"delete", 1, BySession, headNumber, growsNever, writesTree},
-	KindDeleteTree:     {"delete tree", 1, BySession, headNumber, growsNever, writesTree},
-	KindTxn:            {"txn", 1, BySession, headNumber, growsByOps, writesByOps},
+	KindBarrier:        {"barrier", 1, ByLeader, growsNever, writesNothing},
+	KindAssignSlot:     {"assign slot", 1, ByMember, growsNever, writesNothing},
+	KindOpenSession:    {"open session", 1, ByMember, growsNever, writesNothing},
+	KindCloseSession:   {"close session", 1, BySession, givesBack, writesSessions},
+	KindExpireSessions: {"expire sessions", 1, ByLeader, growsNever, writesSessions},
+	KindClearDelay:     {"clear delay", 1, ByLeader, growsNever, writesEntry}, // the next holder may publish
+	KindSet:            {"set", 1, BySession, growsAlways, writesEntry},
+	KindCreate:         {"create", 1, BySession, growsAlways, writesTree},
+	KindCompareAndSwap: {"compare-and-swap", 1, BySession, growsAlways, writesEntry},
+	KindAdd:            {"add", 1, BySession, growsNever, writesEntry},
+	KindSub:            {"sub", 1, BySession, growsNever, writesEntry},
+	KindDelete:         {"delete", 1, BySession, growsNever, writesTree},
+	KindDeleteTree:     {"delete tree", 1, BySession, growsNever, writesTree},
+	KindTxn:            {"txn", 1, BySession, growsByOps, writesByOps},
 	// A grant changes the entry's lock generation and may publish, and whoever gives a lock up hands it to the next.
-	KindLock:           {"lock", 1, BySession, headNumber, growsByData, writesEntry},
-	KindUnlock:         {"unlock", 1, BySession, headNumber, givesBack, writesEntry},
-	KindCancelLock:     {"cancel lock", 1, BySession, headNumber, givesBack, writesEntry},
-	KindCellKey:        {"cell key", 1, ByMember, headNone, growsNever, writesNothing},
-	KindOpen:           {"open handle", 1, BySession, headNumber, growsIfMade, writesIfMade}, // else it only notes that the entry is open
-	KindCloseHandle:    {"close handle", 1, BySession, headNumber, givesBack, writesTree},    // an ephemeral entry goes with its last handle
-	KindSetACL:         {"set ACL", 1, BySession, headNumber, growsNever, writesTree},
-	KindRaiseLevel:     {"raise level", 1, ByLeader, headNone, growsNever, writesNothing},
-	KindClearLeftovers: {"clear leftovers", 2, ByLeader, headNone, growsNever, writesPaths},
-	KindCreateFor:      {"create with TTL", levelTTL, BySession, headNumber, growsAlways, writesTree},
-	KindPassTime:       {"pass time", levelTTL, ByLeader, headNone, growsNever, writesPaths},
-	KindProbe:          {"probe", ProbeLevel, ByMember, headNone, growsNever, writesNothing},
+	KindLock:           {"lock", 1, BySession, growsByData, writesEntry},
+	KindUnlock:         {"unlock", 1, BySession, givesBack, writesEntry},
+	KindCancelLock:     {"cancel lock", 1, BySession, givesBack, writesEntry},
+	KindCellKey:        {"cell key", 1, ByMember, growsNever, writesNothing},
+	KindOpen:           {"open handle", 1, BySession, growsIfMade, writesIfMade}, // else it only notes that the entry is open
+	KindCloseHandle:    {"close handle", 1, BySession, givesBack, writesTree},    // an ephemeral entry goes with its last handle
+	KindSetACL:         {"set ACL", 1, BySession, growsNever, writesTree},
+	KindRaiseLevel:     {"raise level", 1, ByLeader, growsNever, writesNothing},
+	KindClearLeftovers: {"clear leftovers", 2, ByLeader, growsNever, writesPaths},
+	KindCreateFor:      {"create with TTL", levelTTL, BySession, growsAlways, writesTree},
+	KindPassTime:       {"pass time", levelTTL, ByLeader, growsNever, writesPaths},
+	KindProbe:          {"probe", ProbeLevel, ByMember, growsNever, writesNothing},
 }
 
 type opRow struct {
@@ -135,7 +125,7 @@ func (k Kind) String() string {
 func (k Kind) Sender() Sender { return kinds[k].sender }
 
 // Numbered reports whether commands of this kind are numbered by their session and executed once for each number.
-func (k Kind) Numbered() bool { return kinds[k].head == headNumber }
+func (k Kind) Numbered() bool { return kinds[k].sender == BySession && k != KindCloseSession }
 
 // GivesBack reports whether commands of this kind do nothing but give something back: a lock, a place in a queue, a handle,
 // a session.
@@ -169,8 +159,8 @@ func (c *Command) Grows() iter.Seq[string] {
 }
 
 // Writes gives what c may change of what clients cache, but for what goes with the sessions that it Ends. It is more rather
-// than less: whether a condition holds or a lock is free is not known before c is executed. What this release does not know
-// touches everything.
+// than less: whether a condition is true or a lock is free is not known before c is executed. What this release does not know
+// may change everything.
 func (c *Command) Writes() iter.Seq2[string, Reach] {
 	return func(yield func(string, Reach) bool) {
 		switch kinds[c.Kind].writes {

@@ -24,13 +24,13 @@ func TestKinds(t *testing.T) {
 			continue
 		}
 		known++
-		if row.name == "" || row.level == 0 || row.sender == 0 || row.head == 0 || row.growth == 0 || row.writes == 0 {
+		if row.name == "" || row.level == 0 || row.sender == 0 || row.growth == 0 || row.writes == 0 {
 			t.Errorf("kind %d: a row with gaps: %+v", i, row)
 		}
 		if gap != 0 && k != KindProbe {
 			t.Errorf("kind %d has a row, and %d before it none", i, gap)
 		}
-		if row.head == headNumber && row.sender != BySession {
+		if k.Numbered() && row.sender != BySession {
 			t.Errorf("%v has numbers of a session, and is not a session's", k)
 		}
 		// Its encoding is known too: an empty one of this kind goes there and back.

@@ -29,7 +29,7 @@ func AppendResult(dst []byte, r *Result) []byte {
 	mask := r.mask()
 	dst = binary.AppendUvarint(dst, mask)
 	if mask&hasPath != 0 {
-		dst = appendString(dst, r.Path)
+		dst = appendBytes(dst, r.Path)
 	}
 	if mask&hasStat != 0 {
 		dst = appendStat(dst, &r.Stat)
@@ -50,7 +50,7 @@ func AppendResult(dst []byte, r *Result) []byte {
 		dst = binary.AppendUvarint(dst, uint64(len(r.Entries)))
 		for i := range r.Entries {
 			e := &r.Entries[i]
-			dst = appendString(dst, e.Path)
+			dst = appendBytes(dst, e.Path)
 			dst = appendBytes(dst, e.Data)
 			dst = appendStat(dst, &e.Stat)
 		}
@@ -157,5 +157,5 @@ func (r *reader) stat() Stat {
 	return s
 }
 
-// int reads a size that every machine can hold, whichever machine wrote it.
+// int reads a size that fits an int on every machine, whichever machine wrote it.
 func (r *reader) int() int { return int(r.Fit(r.Uvarint(), 31)) }

@@ -400,10 +400,7 @@ func (d *caches) poll(ctx context.Context, c *wire.CacheCall) (a wire.CacheAnswe
 			delete(d.mu.polls, c.Session)
 		}
 		lease, list := pending(r, now)
-		a.Term, a.Lease = lease.Term, lease.ID
-		for _, i := range list {
-			a.Drop = append(a.Drop, wire.Invalidation(i))
-		}
+		a.Term, a.Lease, a.Drop = lease.Term, lease.ID, list
 	})
 	return a, err
 }

@@ -81,7 +81,7 @@ func New(c Config) *Cache {
 
 // Look answers from memory. The clock is read after the store: see cache.Store.Get.
 func (k *Cache) Look(path string) (command.Entry, bool) {
-	i, until, ok := k.store.Get(path)
+	e, until, ok := k.store.Get(path)
 	if !ok || k.c.Clock.Boot() >= until {
 		return command.Entry{}, false
 	}
@@ -89,7 +89,7 @@ func (k *Cache) Look(path string) (command.Entry, bool) {
 		k.used.Store(true)
 	}
 	pace.Yield()
-	return i.Entry, true
+	return e, true
 }
 
 // Asks reports whether a Fill of path is on its way.
@@ -105,25 +105,25 @@ func (k *Cache) Fill(ctx context.Context, path string) (wire.Answer, bool) {
 	if l == nil {
 		return wire.Answer{}, false
 	}
-	wish, h := k.store.Ask(path, l.peer)
-	if wish == nil {
+	pending, h := k.store.Ask(path, l.peer)
+	if pending == nil {
 		return wire.Answer{}, false
 	}
 	bounded, cancel := context.WithTimeout(ctx, k.lease())
 	defer cancel()
 	g, err := k.ask(bounded, l, wire.KindCacheFill, h, path)
 	if err != nil {
-		k.store.Cancel(wish)
+		k.store.Cancel(pending)
 		if bounded.Err() == nil && !errors.Is(err, fault.ErrOverloaded) {
 			l.cancel()
 		}
 		return wire.Answer{}, false
 	}
 	if !g.Keep {
-		k.store.Cancel(wish)
+		k.store.Cancel(pending)
 		return g.Answer, true
 	}
-	k.store.Fill(wish, leaseOf(&g), g.Number, cache.Item{Entry: g.Answer.Entry}, k.c.Clock.Boot())
+	k.store.Fill(pending, leaseOf(&g), g.Number, g.Answer.Entry, k.c.Clock.Boot())
 	return g.Answer, true
 }
 
@@ -132,7 +132,7 @@ func leaseOf(g *wire.CacheAnswer) cache.Lease { return cache.Lease{Term: g.Term,
 func (k *Cache) lease() time.Duration { return time.Duration(k.lasts.Load()) }
 
 // ask sends one call and takes in what the answer says about the lease, which counts from the sending.
-func (k *Cache) ask(ctx context.Context, l *link, kind wire.Kind, h cache.Holding, path string) (wire.CacheAnswer, error) {
+func (k *Cache) ask(ctx context.Context, l *link, kind wire.Kind, h cache.Report, path string) (wire.CacheAnswer, error) {
 	sent := k.c.Clock.Boot()
 	g, err := l.leader.Ask(ctx, kind, wire.CacheCall{Term: h.Lease.Term, Lease: h.Lease.ID, Dropped: h.Dropped, Path: path})
 	if err == nil && g.Granted {
@@ -182,7 +182,7 @@ func (k *Cache) attend(ctx context.Context) (answered bool) {
 	defer func() { <-renewed }()
 	defer cancel()
 	for {
-		h, ok := k.store.Holding(l.peer)
+		h, ok := k.store.Report(l.peer)
 		if !ok {
 			return answered
 		}
@@ -195,11 +195,7 @@ func (k *Cache) attend(ctx context.Context) (answered bool) {
 			return answered
 		}
 		answered = true
-		list := make([]cache.Invalidation, len(g.Drop))
-		for i, d := range g.Drop {
-			list[i] = cache.Invalidation(d)
-		}
-		k.store.Invalidate(h, leaseOf(&g), list)
+		k.store.Invalidate(h, leaseOf(&g), g.Drop)
 	}
 }
 
@@ -219,7 +215,7 @@ func (k *Cache) renew(ctx context.Context, l *link) {
 		if idle++; k.used.Swap(false) {
 			idle = 0
 		}
-		h, ok := k.store.Holding(l.peer)
+		h, ok := k.store.Report(l.peer)
 		switch {
 		case k.c.Rests && idle >= k.c.Idle+renewals: // the lease has ended
 			l.cancel()

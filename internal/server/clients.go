@@ -82,11 +82,8 @@ type conn struct {
 	operator bool   // it may change the cell
 	who      string // to whom its long lists count, with those of other streams: the principal, or the host if it proves none
 
-	mu struct {
-		sync.Mutex
-		attached bool // it has named the cell
-		renewals int  // KeepAlives that run
-	}
+	attached atomic.Bool     // it has named the cell
+	renewals atomic.Int32    // KeepAlives that run
 	cursors  cursors         // its watches, lists and backups
 	sessions map[uint64]bool // it is told of these; under clients.mu
 	telling  chan struct{}   // cap maxTellings: answers to its watches that are on their way
@@ -295,10 +292,7 @@ func (c *conn) answer(ctx context.Context, k wire.Kind, payload []byte) ([]byte,
 	default:
 		return nil, transport.ErrNotFounded
 	}
-	c.mu.Lock()
-	attached := c.mu.attached
-	c.mu.Unlock()
-	if k != wire.KindAttach && !attached {
+	if k != wire.KindAttach && !c.attached.Load() {
 		return nil, fmt.Errorf("%w: a client names its cell first", fault.ErrWrongCell)
 	}
 	switch k {
@@ -361,9 +355,7 @@ func (c *conn) attach(name []byte) ([]byte, error) {
 	if string(name) != c.clients.Cell {
 		return nil, fmt.Errorf("%w: this is cell %q, not %q", fault.ErrWrongCell, c.clients.Cell, name)
 	}
-	c.mu.Lock()
-	c.mu.attached = true
-	c.mu.Unlock()
+	c.attached.Store(true)
 	l := c.clients.Limits
 	return wire.AppendAttached(nil, &wire.Attached{
 		Contact: n.LeaderContact(), Epoch: n.Root().Epoch(), Principal: c.screen.principal, Heartbeat: c.clients.Heartbeat,
@@ -446,33 +438,17 @@ func (c *conn) crowded() error {
 	return nil
 }
 
-// beginRenewal makes sure that one client does not hold up the KeepAlives of the others, which travel with its own.
-func (c *conn) beginRenewal(payload []byte) error {
-	if len(payload) > wire.MaxControlPayload {
-		return fmt.Errorf("%w: a KeepAlive of %d bytes, at most %d", fault.ErrTooLarge, len(payload), wire.MaxControlPayload)
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.mu.renewals >= maxRenewals {
-		return fmt.Errorf("%w: %d KeepAlives of one client", fault.ErrOverloaded, maxRenewals)
-	}
-	c.mu.renewals++
-	return nil
-}
-
-func (c *conn) endRenewal() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.mu.renewals--
-}
-
 // renew relays a KeepAlive to the cell leader, who alone can promise something. With tell alone, it only has the client
 // told of its sessions.
 func (c *conn) renew(ctx context.Context, payload []byte, tell bool) ([]byte, error) {
-	if err := c.beginRenewal(payload); err != nil {
-		return nil, err
+	// One client must not delay the KeepAlives of the others, which travel with its own.
+	if len(payload) > wire.MaxControlPayload {
+		return nil, fmt.Errorf("%w: a KeepAlive of %d bytes, at most %d", fault.ErrTooLarge, len(payload), wire.MaxControlPayload)
 	}
-	defer c.endRenewal()
+	defer c.renewals.Add(-1)
+	if c.renewals.Add(1) > maxRenewals {
+		return nil, fmt.Errorf("%w: %d KeepAlives of one client", fault.ErrOverloaded, maxRenewals)
+	}
 	k, err := wire.ParseKeepAlive(payload)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", fault.ErrBadOptions, err)

@@ -33,11 +33,11 @@ type longLists struct {
 // lister is one client, however many streams it has.
 type lister struct {
 	has   int // lists
-	waits []wish
+	waits []waitingList
 }
 
-// wish is a list that waits for room.
-type wish struct {
+// waitingList is a list that waits for room.
+type waitingList struct {
 	entries int
 	given   chan struct{} // closed when there is room
 }
@@ -71,7 +71,7 @@ func (l *longLists) enter(client string, entries int, stop <-chan struct{}) bool
 		l.mu.Unlock()
 		return false
 	}
-	w := wish{entries, make(chan struct{})}
+	w := waitingList{entries, make(chan struct{})}
 	c.waits = append(c.waits, w)
 	l.mu.Unlock()
 	select {

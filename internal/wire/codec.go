@@ -51,7 +51,7 @@ func (d *decoder) string() string { return string(d.bytes()) }
 // count reads the length of a list whose elements take at least size bytes each.
 func (d *decoder) count(size int) int { return d.Count(uint64(d.Uint32()), size) }
 
-// size reads a number that every machine can hold in an int.
+// size reads a number that fits an int on every machine.
 func (d *decoder) size() int { return int(d.Fit(d.Uint64(), 31)) }
 
 // duration reads a duration that is not negative.
