@@ -1,24 +1,24 @@
-// Package client is a cell of which this process is no member. A dialled Client stands on it, as a Node's own Client stands
-// on package member.
+// Package client is the client's side of a cell of which this process is no member. A dialled Client uses it as a Node's own Client
+// uses package member.
 //
-//	cell        what a Client wants of its cell, and the attempts that each call is made of
-//	link        a stream to each address, and which member is home: the one that is asked
-//	allegiance  to which cell the Client belongs; names: members tell where the others are
-//	renewal     KeepAlives, which find a way to the cell leader whatever becomes of the home
-//	doubt       streams that stand and lead nowhere
-//	watch       watches, which go on at the next home
-//	list        directories, which come in parts
-//	locks       how locks stand
-//	manage      what looks after the cell; backup: its state, in parts
-//	probe       what a node at an address knows of itself, whatever the others do; needs no Cell
-//	line        the way to the cell leader, for a Client that caches
+//	cell       the calls of a Client, and the attempts that each call consists of
+//	link       a stream to each address, and the choice of the home: the member that gets the calls
+//	comeback   the order in which addresses are dialled after all members were lost
+//	whichcell  the cell to which the Client belongs; names: members tell the addresses of the others
+//	renewal    KeepAlives, which reach the cell leader whatever happens to the home
+//	doubt      streams that are open and lead nowhere
+//	watch      watches, which continue at the next home
+//	parts      directories and backups, which come in parts
+//	locks      the state of locks; manage: calls of operators
+//	probe      the status of the node at an address, whatever the others do; needs no Cell
+//	line       the way to the cell leader, for a Client that caches
 //
-// A [Cell] owns its streams and goroutines, and which member is home. It has nothing of the cell's state and keeps no
-// promise to anybody: members judge, execute and promise, and leases are counted by the Client.
+// A [Cell] owns its streams, its goroutines and the choice of the home. It has no part of the cell's state and promises nothing.
+// Members check calls, execute them and grant leases, and the Client counts the leases.
 //
-// What crosses the border: a [Config] comes in, calls come through [cell.Cell] with their commands encoded, and the
-// [Owner] is told what members tell of their own accord. Members are spoken to in the messages of package wire.
+// A Cell is made from a [Config]. Calls come through [cell.Cell], with their commands encoded. The [Owner] gets the news that
+// members push. Members are addressed in the messages of package wire.
 //
-// Two things are decided here, and a mistake in them would cost acknowledged writes or a lock: what a call that got no
-// answer may say (faultVerdict), and which cell is the Client's (Cell.follow). The arguments stand there and in argument.go.
+// A mistake in two decisions of this package would cost acknowledged writes or a lock: what a call without an answer may report
+// (faultVerdict), and which cell is the Client's (Cell.follow). Their arguments stand beside them and in argument.go.
 package client

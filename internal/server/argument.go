@@ -2,19 +2,19 @@ package server
 
 // # Who may do what
 //
-// Streams of clients have a purpose of their own; a node's streams are for members. The principal of a client is the
-// first name of its certificate (DNS names, then addresses, then URIs), and "client" without TLS. Each command must
-// name it, and sessions belong to it. A member takes 20,000 clients, 16,384 sessions and as many watches of each, and
-// 1,280 running calls of each lane and client.
+// Streams of clients have a purpose of their own, and the streams of all other purposes are for nodes. The principal of a client is the
+// first name of its certificate (DNS names, then addresses, then URIs), or "client" without TLS. Each command must name this
+// principal, and sessions belong to it. A member takes 20,000 clients. Each client may have 16,384 sessions, as many watches, 1,280
+// running ordinary calls and as many urgent ones.
 //
-// Who looks after the cell changes its members, ends sessions and reads everything, whatever the lists say. With TLS that takes a
-// certificate with which a node could join, or a name in Options.Operators; without, whoever gets in could join as a member anyhow.
-// The member that is asked judges it, so a list is good for the members that have it.
+// An operator changes the members, ends sessions and reads everything, whatever the access control lists say. With TLS an operator
+// needs a certificate with which a node could join, or a name in Options.Operators. Without TLS every client is an operator, because
+// it could join as a member anyway. The member that gets the call decides, so Options.Operators counts only on members that have it.
 //
-// FastGet asks the home's memory. Its Age is the member's and the time since the question was sent, which is more than
-// what has passed since the member took its age. The question carries the newest revision that the Client has seen, and
-// the member waits until it has that.
+// FastGet reads the memory of the client's home. Its Age is the member's age plus the time since the client sent the call, which is
+// longer than the time since the member measured its age. The call carries the newest revision that the Client has seen, and the
+// member waits until it has this revision.
 //
-// A client is told what happens to sessions that it named. It may name one before this member has heard of it, because it
-// was opened through another. Nothing happens to a session before its opening, so that is when the client is judged
-// (Clients.opened), and nobody hears of another's grants. Who names it afterwards is refused at once.
+// A member tells a client what happens to the sessions that the client has named. If a session was opened through another member, the
+// client may name it before this member knows it. The opening is the first event of a session, so the member checks the client then
+// (Clients.opened), and no client hears of another's grants. A client that names another's session later is refused at once.

@@ -1,21 +1,21 @@
-// Package server is a member's side of dialled clients: what they ask is judged, done through the member, and answered.
+// Package server is a member's side of dialled clients. It checks their calls, has the member carry them out, and answers them.
 //
-//	clients  the clients of a node, their calls, and what they are told of their sessions
-//	screen   what a client may ask
-//	relay    their KeepAlives, which go to the cell leader together
-//	watch    their watches
-//	lists    answers so large that only a few may be under way, and parts, in which they travel
-//	locks    how locks stand, one or many
-//	manage   what looks after the cell, and who may; backup: its state, in parts
-//	member   what clients need of their node
+//	clients  the clients of a node, their calls, and the news of their sessions
+//	screen   the checks of a client's calls
+//	relay    KeepAlives of clients, which go to the cell leader together
+//	parts    long answers, which travel in parts: watch, list and backup
+//	listroom the bound on the memory of long lists, and the order in which clients get a share of it
+//	locks    the state of one lock, or of many
+//	manage   calls of operators, and who is one
+//	member   the methods that this package needs of its node
 //
-// [Clients] owns what a node knows of its clients: their streams, the sessions that each is told of, and their watches.
-// All of it ends with the stream. What must outlive that is in the cell's state, so a client may come back to any member.
+// [Clients] owns a node's knowledge of its clients: their streams, the sessions that each is told of, and their long answers. All of
+// this ends with the stream. Everything that must last longer is in the cell's state, so a client may come back to any member.
 //
-// What crosses the border: calls and answers in the messages of package wire, by way of a stream of package transport;
-// what the state machine did, from the node (Happened, Jumped); and for everything else the node as [Member].
+// Calls and answers are messages of package wire, on a stream of package transport. The node reports what the state machine did
+// (Happened, Jumped), and does everything else as [Member].
 //
-// It is safe because a client is believed nothing. What a well-meaning one sees to is looked at again (screen), each is
-// bounded in what it may have under way, and it speaks and hears for sessions of its own principal only. What it is
-// promised comes from the cell leader, and counts from before it asked. See argument.go.
+// The server trusts no client. It repeats the checks that a correct client makes (screen), and bounds the calls that each client has
+// under way. A client speaks for, and hears of, only the sessions of its own principal. Only the cell leader grants leases, and a
+// client counts them from before it asked. See argument.go.
 package server
