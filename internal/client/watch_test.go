@@ -14,8 +14,8 @@ import (
 	"github.com/chubbygo/chubby/internal/wire"
 )
 
-// story has a member tell of one event for each revision up to last, and wait for more then.
-func (m *member) story(last uint64) {
+// events has a member tell of one event for each revision up to last, and wait for more then.
+func (m *member) events(last uint64) {
 	next := uint64(0) // of the only watch
 	m.on(wire.KindWatch, func(_ context.Context, b []byte) ([]byte, error) {
 		call, err := wire.ParseWatchCall(b)
@@ -40,8 +40,8 @@ func TestWatchGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
 		a, b := newMember(t, net, "a", 1, 1), newMember(t, net, "b", 1, 1)
-		a.story(3)
-		b.story(5)
+		a.events(3)
+		b.events(5)
 		r, _ := home(t, net, a, b)
 		w, _, err := r.Register(t.Context(), watch.Key{Path: "/w"}, 0)
 		if err != nil {
@@ -62,7 +62,7 @@ func TestWatchGoesOn(t *testing.T) {
 		_ = a.Close()
 		go func() {
 			time.Sleep(20 * time.Second)
-			b.story(5)
+			b.events(5)
 		}()
 		next(4)
 		next(5)
@@ -84,7 +84,7 @@ func TestWatchRefused(t *testing.T) {
 				t.Errorf("got %v, want %v", err, want)
 			}
 		}
-		a.story(1)
+		a.events(1)
 		w, _, err := r.Register(within(t, time.Minute), watch.Key{Path: "/w"}, 0)
 		if err != nil {
 			t.Fatal(err)
@@ -95,7 +95,7 @@ func TestWatchRefused(t *testing.T) {
 		}
 		// The next epoch counts its revisions anew.
 		_ = a.Close()
-		newMember(t, net, "a", 1, 2).story(100)
+		newMember(t, net, "a", 1, 2).events(100)
 		if _, err := w.Next(within(t, time.Minute)); !errors.Is(err, fault.ErrLagged) {
 			t.Errorf("in the next epoch: %v", err)
 		}

@@ -55,14 +55,14 @@ func (s *survey) pair() (all []Finding) {
 		return nil
 	}
 	w := s.witness()
-	var deaf, ignorant []string
+	var unanswered, ignorant []string
 	for i := range s.nodes {
 		switch n := &s.nodes[i]; {
 		case n.Role == chubby.RoleStopped:
 		case !n.Witness.Set && w.votes:
 			ignorant = append(ignorant, n.ID)
 		case fails(n):
-			deaf = append(deaf, n.ID)
+			unanswered = append(unanswered, n.ID)
 			w.trouble = n.Witness.Trouble
 		}
 	}
@@ -72,12 +72,12 @@ func (s *survey) pair() (all []Finding) {
 			Cure: "start " + list(ignorant) + " with the Witness that the other node has (CHUBBY_WITNESS)",
 		})
 	}
-	if len(deaf) > 0 && w.votes {
+	if len(unanswered) > 0 && w.votes {
 		all = append(all, Finding{
-			Kind: Witness, Text: "the witness does not answer " + list(deaf) + ": " + Plain(w.trouble),
-			Cure: "keep both nodes running until it answers: neither may fail now. See why " + list(deaf) + verb(deaf, " does", " do") + " not reach its register",
+			Kind: Witness, Text: "the witness does not answer " + list(unanswered) + ": " + Plain(w.trouble),
+			Cure: "keep both nodes running until it answers: neither may fail now. See why " + list(unanswered) + verb(unanswered, " does", " do") + " not reach its register",
 		})
-	} else if len(deaf) > 0 {
+	} else if len(unanswered) > 0 {
 		all = append(all, Finding{
 			Kind: Witness, Text: "the witness has no vote yet: " + Plain(w.trouble),
 			Cure: "keep both nodes running until it has: neither may fail now",

@@ -113,7 +113,7 @@ package member
 //
 // The check asks whether any bytes arrive, not whether a message is complete, so a slow line or disk costs no leadership. Bytes written
 // prove nothing, because the kernel accepts bytes that it will never deliver. But a receiver ends a stream on which it hears nothing for
-// its time-out. So an append stream that lasts for two time-outs carries something (transport.Deaf). The leader of two voters stays,
+// its time-out. So an append stream that lasts for two time-outs carries something (transport.Blocked). The leader of two voters stays,
 // because the other voter could not be elected without it.
 //
 // # A disk that fails

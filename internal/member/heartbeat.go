@@ -85,7 +85,7 @@ func (n *Node) stepDownIfBlocked() {
 			continue
 		}
 		others++
-		if n.transport.Deaf(id) < n.blockedLimit() {
+		if n.transport.Blocked(id) < n.blockedLimit() {
 			take++
 		} else {
 			blocked = append(blocked, transport.NodeID(id))

@@ -23,7 +23,7 @@ type progress struct {
 	heard  time.Time
 	taking uint64    // last entry of the snapshot that it was sent last, in this term
 	given  int64     // size of that; 0 = it was sent none
-	owed   time.Time // since when entries wait to be taken, and no part of any has been; zero = none wait. See Deaf
+	owed   time.Time // since when entries wait to be taken, and no part of any has been; zero = none wait. See Blocked
 }
 
 // sends notes that raft sends args to the peer.

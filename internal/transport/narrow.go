@@ -60,9 +60,9 @@ func (p *peer) narrow(relayed bool) {
 // errRests means that this node has given up leadership a moment ago.
 var errRests = errors.New("leadership was given up")
 
-// Deaf tells for how long a server has answered heartbeats, while entries waited for it and no part of any arrived. However slow its line or
+// Blocked tells for how long a server has answered heartbeats, while entries waited for it and no part of any arrived. However slow its line or
 // its disk is, 0 is the answer as long as something moves.
-func (t *Transport) Deaf(id raft.ServerID) time.Duration {
+func (t *Transport) Blocked(id raft.ServerID) time.Duration {
 	t.mu.Lock()
 	p := t.mu.peers[id]
 	t.mu.Unlock()
