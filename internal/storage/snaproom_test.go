@@ -85,7 +85,8 @@ func TestSnapshotLeavesRoom(t *testing.T) {
 	}
 	wantStored(t, s, 1)
 	id := snapshot(t, s, 12, 1, data)
-	size = 9 << 20
+	left, _ := free()
+	size -= left - 9<<20 // others have filled the disk
 	next := snapshot(t, s, 13, 1, data)
 	wantSnapshots(t, s, map[string][]byte{id: data, next: data}, next, id)
 }
