@@ -60,7 +60,7 @@ func lockFile(path string) (release func() error, err error) {
 
 // copyFile copies a file that may be missing, or unreadable in places: whoever opens the copy finds that out.
 func copyFile(from, to string) error {
-	f, err := os.Open(from)
+	f, size, err := openSized(from)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -68,14 +68,10 @@ func copyFile(from, to string) error {
 		return err
 	}
 	defer func() { _ = f.Close() }() // nothing was written
-	info, err := f.Stat()
-	if err != nil {
-		return err
-	}
 	c, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(c, io.NewSectionReader(readablePages{f}, 0, info.Size()))
+	_, err = io.Copy(c, io.NewSectionReader(readablePages{f}, 0, size))
 	return errors.Join(err, c.Close())
 }

@@ -62,13 +62,13 @@ func gather(dir, temp string) error {
 		}
 		return filepath.Join(dir, name)
 	}
-	f, log, err := openPages(in(LogFileName))
+	f, size, err := openSized(in(LogFileName))
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.Close() }() // nothing was written
 	found := foundLog{records: map[string][]byte{}, journals: map[string]bool{}, entries: map[uint64][]*foundEntry{}}
-	log.each(found.inLog)
+	pagesIn(f, size).each(found.inLog)
 	if err := found.inJournal(in(journalFileName)); err != nil {
 		return err
 	}
@@ -143,7 +143,7 @@ func copyEntries(from io.ReaderAt, run []*foundEntry, to raft.LogStore) error {
 func gatherSnapshot(from []string, to string, epoch uint64) (index, term uint64, err error) {
 	found := foundSnapshots{epoch: epoch, chunks: map[uint64][]*io.SectionReader{}}
 	for _, path := range from {
-		f, pages, err := openPages(path)
+		f, size, err := openSized(path)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -151,7 +151,7 @@ func gatherSnapshot(from []string, to string, epoch uint64) (index, term uint64,
 			return 0, 0, err
 		}
 		defer func() { _ = f.Close() }() // nothing was written
-		pages.each(func(key, value []byte, at int64) {
+		pagesIn(f, size).each(func(key, value []byte, at int64) {
 			found.add(key, value, io.NewSectionReader(f, at, int64(len(value))))
 		})
 	}
