@@ -38,13 +38,12 @@ func (l *memberLink) attend(c *memberConn) *memberConn {
 			continue
 		}
 		patience := l.cell.patience()
-		b, err := c.call(c.stream.Life(), wire.KindContact, nil, patience)
-		t, parseErr := wire.ParseContact(b)
+		t, err := ask(c.stream.Life(), c, wire.KindContact, nil, patience, wire.ParseContact)
 		switch {
 		case c.stream.Life().Err() != nil:
 			return nil
 		case err != nil && answerIn(err) == nil: // silent
-		case err != nil || parseErr != nil || t.InContact || !l.cell.alone():
+		case err != nil || t.InContact || !l.cell.alone():
 			apart = time.Time{}
 			pause.Reset()
 			continue

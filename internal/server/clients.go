@@ -39,6 +39,8 @@ const (
 	anonymous   = "client" // the principal of a client without a certificate
 )
 
+var errSessions = fmt.Errorf("%w: %d sessions of one client", fault.ErrOverloaded, maxSessions)
+
 // Config is what the dialled clients of a node are served by.
 type Config struct {
 	Member    Member
@@ -166,7 +168,7 @@ func (c *conn) track(ids ...uint64) error {
 			continue
 		}
 		if len(c.sessions) >= maxSessions {
-			return fmt.Errorf("%w: %d sessions of one client", fault.ErrOverloaded, maxSessions)
+			return errSessions
 		}
 		c.sessions[id] = true
 		g.mu.sessions[id] = append(g.mu.sessions[id], c)
@@ -411,8 +413,11 @@ func (c *conn) establish(ctx context.Context, o wire.Opening) ([]byte, error) {
 	if err := rule.CheckLease("SessionLease", time.Duration(o.Lease)*time.Millisecond, time.Duration(o.Grace)*time.Millisecond, c.clients.Heartbeat); err != nil {
 		return nil, err
 	}
-	if err := c.crowded(); err != nil {
-		return nil, err
+	c.clients.mu.RLock()
+	crowded := len(c.sessions) >= maxSessions
+	c.clients.mu.RUnlock()
+	if crowded {
+		return nil, errSessions
 	}
 	ctx, cancel := context.WithTimeout(ctx, wire.EstablishTime)
 	defer cancel()
@@ -426,16 +431,6 @@ func (c *conn) establish(ctx context.Context, o wire.Opening) ([]byte, error) {
 		return nil, err // the session has nothing and ends with its lease
 	}
 	return wire.AppendOpened(nil, &wire.Opened{Session: e.ID, Revision: e.Revision}), nil
-}
-
-// crowded refuses another session of a client that has as many as it may.
-func (c *conn) crowded() error {
-	c.clients.mu.RLock()
-	defer c.clients.mu.RUnlock()
-	if len(c.sessions) >= maxSessions {
-		return fmt.Errorf("%w: %d sessions of one client", fault.ErrOverloaded, maxSessions)
-	}
-	return nil
 }
 
 // renew relays a KeepAlive to the cell leader, who alone can promise something. With tell alone, it only has the client

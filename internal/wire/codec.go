@@ -3,6 +3,7 @@ package wire
 import (
 	"encoding/binary"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/chubbygo/chubby/internal/codec"
@@ -50,6 +51,16 @@ func (d *decoder) string() string { return string(d.bytes()) }
 
 // count reads the length of a list whose elements take at least size bytes each.
 func (d *decoder) count(size int) int { return d.Count(uint64(d.Uint32()), size) }
+
+// list reads such a list, nil if it is empty.
+func list[T any](d *decoder, size int, element func() T) []T {
+	n := d.count(size)
+	all := slices.Grow([]T(nil), n)
+	for range n {
+		all = append(all, element())
+	}
+	return all
+}
 
 // size reads a number that fits an int on every machine.
 func (d *decoder) size() int { return int(d.Fit(d.Uint64(), 31)) }

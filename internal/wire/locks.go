@@ -73,19 +73,13 @@ func ParseLocksAnswer(b []byte) (LocksAnswer, error) {
 	d := newDecoder(b)
 	a := LocksAnswer{Revision: d.Uint64()}
 	const least = 4 + 1 + 8 + 4 + 8 + 1 + 8
-	if n := d.count(least); n > 0 {
-		a.Locks = make([]LockAt, 0, n)
-		for range n {
-			l := LockAt{Path: d.string(), State: d.lockState(), Ahead: d.size()}
-			if len(l.State.Holders) > 0 {
-				l.Held = make([]HeldTime, len(l.State.Holders))
-				for i := range l.Held {
-					l.Held[i] = HeldTime{d.duration(), d.Bool()}
-				}
-			}
-			a.Locks = append(a.Locks, l)
+	a.Locks = list(&d, least, func() LockAt {
+		l := LockAt{Path: d.string(), State: d.lockState(), Ahead: d.size()}
+		for range l.State.Holders {
+			l.Held = append(l.Held, HeldTime{d.duration(), d.Bool()})
 		}
-	}
+		return l
+	})
 	a.Next = d.string()
 	return finish(&d, a)
 }

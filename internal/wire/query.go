@@ -189,12 +189,9 @@ func putLockState(b []byte, l *LockState) []byte {
 
 func (d *decoder) lockState() LockState {
 	l := LockState{Mode: d.mode(), Generation: d.Uint64()}
-	if n := d.count(8 + 4 + 8); n > 0 {
-		l.Holders = make([]LockHolder, 0, n)
-		for range n {
-			l.Holders = append(l.Holders, LockHolder{Session: d.Uint64(), Name: d.string(), Since: d.Uint64()})
-		}
-	}
+	l.Holders = list(d, 8+4+8, func() LockHolder {
+		return LockHolder{Session: d.Uint64(), Name: d.string(), Since: d.Uint64()}
+	})
 	l.Waiters, l.Delayed = d.size(), d.Bool()
 	return l
 }
@@ -233,12 +230,7 @@ func AppendAnswer(b []byte, a *Answer) []byte {
 
 func (d *decoder) answer() Answer {
 	a := Answer{Code: command.Code(d.Byte()), Revision: d.Uint64(), Entry: d.stored()}
-	if n := d.count(storedBytes); n > 0 {
-		a.Entries = make([]Stored, 0, n)
-		for range n {
-			a.Entries = append(a.Entries, d.stored())
-		}
-	}
+	a.Entries = list(d, storedBytes, d.stored)
 	a.Lock = d.lockState()
 	a.Grant = Grant{Generation: d.Uint64(), Held: d.Bool(), Waiting: d.Bool(), Live: d.Bool()}
 	a.Holds = d.Bool()
