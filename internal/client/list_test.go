@@ -1,10 +1,12 @@
 package client_test
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/chubbygo/chubby/internal/command"
 	"github.com/chubbygo/chubby/internal/fault"
@@ -66,6 +68,30 @@ func TestCallsForOlderMember(t *testing.T) {
 		}
 		if _, err := c.Query(t.Context(), wire.Query{Kind: wire.QueryList, Path: "/d", Most: 1, Bytes: 1}); !errors.Is(err, fault.ErrConflict) || m.times(wire.KindList) > 0 {
 			t.Errorf("a list with contents: %v", err)
+		}
+	})
+}
+
+// A loop over a directory asks for smaller parts when the last one took long, so that other answers do not wait behind them.
+func TestPartsFitTheLine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := memnet.New()
+		m := newMember(t, net, "a", 1, 1)
+		asked := make(chan uint32, 1)
+		m.on(wire.KindList, func(_ context.Context, b []byte) ([]byte, error) {
+			call, err := wire.ParseListCall(b)
+			asked <- call.Query.Most
+			time.Sleep(2 * time.Second) // the line is slow
+			return wire.AppendListed(nil, &wire.Answer{Entries: []command.Entry{{Path: "/d/a"}}, More: true}), err
+		})
+		c, _ := dial(t, config(net, m))
+		for _, want := range []uint32{512, 128, 32, 32} {
+			if _, err := c.Query(t.Context(), wire.Query{Kind: wire.QueryList, Path: "/d", Most: 1000}); err != nil {
+				t.Fatal(err)
+			}
+			if got := <-asked; got != want {
+				t.Errorf("asked for %d children, want %d", got, want)
+			}
 		}
 	})
 }
