@@ -97,7 +97,7 @@ func barOf(from, to float64, class, text string) bar {
 
 // lanes draw what lasts. s is of the member that knows who led.
 func lanes(events []chubby.PastEvent, s *chubby.Status, now time.Time) []lane {
-	leaders, silent, passed, expired := lane{Name: "cell leader"}, lane{Name: "silent"}, lane{Name: "elections"}, lane{Name: "expired"}
+	leaders, silent, passed, expired := lane{Name: "cell leader"}, lane{Name: "silent"}, lane{Name: "app elections"}, lane{Name: "expired"}
 	leads, from := s.LeaderID, percent(now.Add(-s.LeaderFor), now)
 	if i := slices.IndexFunc(events, func(e chubby.PastEvent) bool { return e.Kind == chubby.PastLeader || e.Kind == chubby.PastNoLeader }); i >= 0 {
 		leads, from = events[i].Before, percent(s.Began, now)

@@ -1,11 +1,13 @@
 package chubbyhttp
 
 import (
+	"context"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"html"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -15,6 +17,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -100,6 +103,13 @@ func (s *scene) work(busy bool) {
 	time.Sleep(10 * time.Second)
 }
 
+// refusing is a network in which nobody else listens, with the error that TCP has for that.
+type refusing struct{ chubby.Network }
+
+func (refusing) Dial(context.Context, string) (net.Conn, error) {
+	return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
+}
+
 // The page says what is wrong and what to type, in each state that a cell can have.
 func TestStates(t *testing.T) {
 	long := "/tenants/" + strings.Repeat("customer-master-data/", 9) + "import"
@@ -132,10 +142,10 @@ func TestStates(t *testing.T) {
 			s.cell.Crash((lead + 2) % 3)
 			time.Sleep(10 * time.Second)
 			return s.cell.Node(lead)
-		}, []string{"NO MAJORITY", "1 of 3 voters answer, 2 are needed", "Next: start", "/jobs/nightly-export worker-7", "nobody has led the cell for"}},
+		}, []string{"NO MAJORITY", "1 of 3 voters answer, 2 are needed", "Next: start", "/jobs/nightly-export worker-7", "As it was at ", "nobody has led the cell for"}},
 		{"not-founded", func(s *scene) *chubby.Node {
 			n, err := chubby.Open(chubby.Options{
-				ID: "web-0", Cell: "orders", Listen: "web-0:1", Network: memnet.New().Host("web-0"),
+				ID: "web-0", Cell: "orders", Listen: "web-0:1", Network: refusing{memnet.New().Host("web-0")},
 				Peers: map[string]string{"web-0": "web-0:1", "web-1": "web-1:1", "web-2": "web-2:1"},
 			})
 			if err != nil {
@@ -144,7 +154,7 @@ func TestStates(t *testing.T) {
 			s.ends = append(s.ends, func() { n.Close() })
 			time.Sleep(time.Second)
 			return n
-		}, []string{"NOT FOUNDED", "1 node answers, and is in no cell yet", "This node is in no cell yet.", "web-0runs, and is in no cell yet"}},
+		}, []string{"NOT FOUNDED", "Next: start the node", "1 node answers, and is in no cell yet", "This node is in no cell yet.", "web-0runs, and is in no cell yet"}},
 		{"disk-full", func(s *scene) *chubby.Node {
 			s.work(false)
 			for i := range 3 {
@@ -152,9 +162,9 @@ func TestStates(t *testing.T) {
 			}
 			time.Sleep(10 * time.Second)
 			return s.cell.Leader()
-		}, []string{"REFUSES CALLS", "Next:", "disk"}},
+		}, []string{"REFUSES CALLS", "Next: free space on the disk of n", "no file in its data directory", "its disk is full", "disk free21 MB"}},
 		{"no-locks", func(s *scene) *chubby.Node {
-			time.Sleep(2 * time.Second)
+			time.Sleep(10 * time.Second)
 			return s.cell.Leader()
 		}, []string{"HEALTHY", "0 held, 0 waiting", "Nobody holds or waits for a lock. Try: chubby lock /hello -- sleep 60", "What happened before is not known"}},
 		{"many-locks", func(s *scene) *chubby.Node {
@@ -181,13 +191,14 @@ func TestStates(t *testing.T) {
 			return s.cell.Leader()
 		}, []string{"Somebody waits", " worker-1 T ●1 T", "Nobody waits: 20 of ", "filter for others"}},
 		{"names", func(s *scene) *chubby.Node {
+			time.Sleep(10 * time.Second)
 			s.lock(0, "import-runner-eu-west-1-"+strings.Repeat("0042", 40), long)
 			s.lock(0, "<script>alert(1)</script>", `/<img src=x onerror="alert(1)">`)
 			s.lock(1, "работник-७", "/作业/每日导出")
 			s.lock(2, "a\u202eb", "/عمل/تصدير")
 			s.lock(2, "worker", "/bell\x1b[31m")
 			s.lock(2, "{{.Cell}}", "/jobs/'\"&amp;")
-			time.Sleep(time.Second)
+			time.Sleep(3 * time.Second)
 			return s.cell.Leader()
 		}, []string{
 			long, "<script>alert(1)</script>", `/<img src=x onerror="alert(1)">`, "/作业/每日导出 работник-७", `/عمل/تصدير a\u202eb`, `/bell\x1b[31m worker`, `/jobs/'"&amp; {{.Cell}}`,

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/internal/health"
@@ -53,6 +54,7 @@ type group struct {
 }
 
 type row struct {
+	Names                             []string // in the place of Path, if one of its names may be written from right to left
 	Path, Holder, Held, Wait, Longest string
 	Dots                              string
 	Election                          bool
@@ -128,7 +130,7 @@ func cardOf(m health.Member, s *chubby.Status, self string) card {
 	case s.LeaderID == "":
 		c.Level, c.Icon, c.How = "warn", "warn", "knows no cell leader"
 	case !s.Ready:
-		c.Level, c.Icon, c.How = "warn", "warn", "not ready: "+health.Plain(s.Waits)
+		c.Level, c.Icon, c.How = "warn", "warn", "not ready: "+strings.Replace(health.Plain(s.Waits), "this node", "it", 1)
 	default:
 		c.How = "follows the leader"
 	}
@@ -139,7 +141,11 @@ func cardOf(m health.Member, s *chubby.Status, self string) card {
 	if s == nil {
 		return c
 	}
+	full := slices.IndexFunc(s.Refused, func(r chubby.Refusal) bool { return r.Limit == "MinFreeDisk" })
 	switch {
+	case full >= 0:
+		c.Level, c.How = "bad", c.How+"; its disk is full"
+		add("disk free", health.Size(s.Refused[full].Has))
 	case s.Dir == "":
 		add("disk", "in memory")
 	case s.DiskFree >= 0:
@@ -200,7 +206,7 @@ func locksOf(r *round, query url.Values, o *chubby.Overview, hidden bool) (v loc
 	}
 	for _, c := range []column{
 		{Name: "Path", Link: "path"}, {Name: "Holder", Link: "holder"}, {Name: "Held for", Link: "held", Class: "n"},
-		{Name: "Waiting", Link: "queue", Class: "n"}, {Name: "Longest", Class: "n"},
+		{Name: "Waiting", Link: "queue", Class: "n"}, {Name: "Longest wait", Class: "n"},
 	} {
 		if c.Sorted = "none"; c.Link == v.Sort {
 			c.Sorted = map[bool]string{true: "ascending", false: "descending"}[c.Class == ""]
@@ -245,7 +251,7 @@ func locksOf(r *round, query url.Values, o *chubby.Overview, hidden bool) (v loc
 		v.Note = "This node is in no cell yet."
 	case o.Time.IsZero():
 		v.Note = "This node has not caught up with the cell yet: what it shows may be old."
-	case r.ended.Sub(o.Time) > stale:
+	case r.ended.Sub(o.Time) > stale, r.report.State == health.NoMajority:
 		v.Note = "As it was at " + clock(o.Time) + " UTC, when this node was last in touch with the cell."
 	case v.Search != "" && shown == 0:
 		v.Note = "No path and no holder has these words."
@@ -262,6 +268,9 @@ const stale = 30 * time.Second
 
 func rowOf(l *chubby.HeldLock) row {
 	r := row{Path: health.Plain(l.Path), Holder: health.Holder(l), Election: l.Election}
+	if strings.ContainsFunc(r.Path, func(c rune) bool { return c > unicode.MaxASCII }) {
+		r.Path, r.Names = "", strings.Split(r.Path, "/")[1:]
+	}
 	if len(l.Holders) > 0 {
 		r.Held = health.Held(l.Holders[0].Held, l.Holders[0].AtLeast)
 	}

@@ -64,7 +64,7 @@ func (s *survey) littleDisks() []Finding {
 			}
 			all = append(all, Finding{
 				Kind: LittleDisk, Text: text,
-				Cure: "delete on " + Plain(n.ID) + " what is not the cell's, and never a file in " + Plain(n.Dir),
+				Cure: freeSpace(n),
 			})
 		}
 	}

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -25,6 +26,11 @@ func Refusal(n *chubby.Status, r chubby.Refusal) string {
 
 const minFreeDisk = "MinFreeDisk"
 
+// freeSpace says what to do about a disk that is nearly full.
+func freeSpace(n *chubby.Status) string {
+	return "free space on the disk of " + Plain(n.ID) + ", but delete no file in " + cmp.Or(Plain(n.Dir), "its data directory")
+}
+
 // refusals tells of calls that the cell refuses, though it has a leader and a majority. What the leader says counts. Any other member
 // knows as much of it as stands in the state of the cell, and nothing of the leader's disk.
 func (s *survey) refusals() (all []Finding) {
@@ -40,7 +46,7 @@ func (s *survey) refusals() (all []Finding) {
 		raise := ", or raise Limits." + Plain(r.Limit) + " on every node"
 		switch r.Limit {
 		case minFreeDisk:
-			f.Cure = "delete on " + Plain(n.ID) + " what is not the cell's, and never a file in " + Plain(n.Dir)
+			f.Cure = freeSpace(n)
 		case "TotalBytes", "Entries":
 			f.Cure = "delete entries that nobody needs" + raise
 		case "Sessions":
