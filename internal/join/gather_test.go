@@ -18,7 +18,7 @@ var silence = Heard{Err: errors.New("nobody is there")}
 // expects gives the answer of a process that expects three nodes and is in no cell.
 func expects(disk string, change func(*leadership.FoundAnswer)) Heard {
 	return says(disk, func(a *leadership.FoundAnswer) {
-		a.Peers, a.Expect, a.Fleeting = nil, 3, true
+		a.Peers, a.Expect, a.Diskless = nil, 3, true
 		if change != nil {
 			change(a)
 		}

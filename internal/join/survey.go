@@ -30,7 +30,7 @@ func (r *Registrar) survey() {
 		}
 		r.resolver.look(r.answerTime())
 		looked = time.Now()
-		if !r.c.Fleeting {
+		if !r.c.Diskless {
 			continue
 		}
 		if err := r.future(ledAt); err != nil {

@@ -313,7 +313,7 @@ func (c *changer) add(ctx context.Context, q *wire.MemberCall) (uint8, error) {
 		return stateOf(m), nil
 	}
 	c.claims.asksForVote(m.ID)
-	return c.promote(ctx, m, n.Fleeting && q.Server != "")
+	return c.promote(ctx, m, n.Diskless && q.Server != "")
 }
 
 // canJoin returns why a node cannot become a member, or nil. The answer stays true while the change that asked is under way.

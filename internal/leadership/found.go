@@ -30,11 +30,11 @@ type FoundAnswer struct {
 	Life string `json:",omitempty"` // a random number of its process
 	Twin string `json:",omitempty"` // where another process than the one that told its life runs as the same member; "" = nowhere
 
-	Expect   int    `json:",omitempty"` // it founds a cell with all who are there, once they are so many; 0 = it does not
-	Fleeting bool   `json:",omitempty"` // it has no disk: what it was before its start is gone
-	Clock    uint64 `json:",omitempty"` // the epoch of a cell that is founded now, by its clock; 0 = a release that does not tell
-	Epoch    uint64 `json:",omitempty"` // of the cell that it is in
-	Led      bool   `json:",omitempty"` // that cell has a leader, by what it knows
+	Expect   int    `json:",omitempty"`         // it founds a cell with all who are there, once they are so many; 0 = it does not
+	Diskless bool   `json:"Fleeting,omitempty"` // it has no disk: what it was before its start is gone
+	Clock    uint64 `json:",omitempty"`         // the epoch of a cell that is founded now, by its clock; 0 = a release that does not tell
+	Epoch    uint64 `json:",omitempty"`         // of the cell that it is in
+	Led      bool   `json:",omitempty"`         // that cell has a leader, by what it knows
 }
 
 const foundAnswerMax = 64 << 10

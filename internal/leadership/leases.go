@@ -223,23 +223,23 @@ func (s *leases) expire(now time.Duration) {
 
 // clearDelays ends the lock-delays that are due at now.
 func (s *leases) clearDelays(now time.Duration) {
-	decide(s, &s.mu.delays, now, func(d state.DelayID) *command.Command {
+	proposeDue(s, &s.mu.delays, now, func(d state.DelayID) *command.Command {
 		return &command.Command{Kind: command.KindClearDelay, Term: s.term.number, Path: d.Path, Generation: d.Generation}
 	})
 }
 
-// endHolds ends the holdings whose MaxHold is over at now. They need no mark as ending sessions do: a KeepAlive promises
+// endHolds ends the grants whose MaxHold is over at now. They need no mark as ending sessions do: a KeepAlive promises
 // nothing about them, because a holder's own deadline is fixed when it acknowledges.
 func (s *leases) endHolds(now time.Duration) {
-	decide(s, &s.mu.holds, now, func(h state.HoldID) *command.Command {
+	proposeDue(s, &s.mu.holds, now, func(h state.HoldID) *command.Command {
 		return &command.Command{
 			Kind: command.KindUnlock, Term: s.term.number, Path: h.Path, Generation: h.Generation, Session: h.Session, LockSeq: h.Seq,
 		}
 	})
 }
 
-// decide proposes a command for each key that is due, all together, and forgets those that were answered.
-func decide[K comparable](s *leases, q *lease.Queue[K], now time.Duration, proposal func(K) *command.Command) {
+// proposeDue proposes a command for each key that is due, all together, and forgets those that were answered.
+func proposeDue[K comparable](s *leases, q *lease.Queue[K], now time.Duration, proposal func(K) *command.Command) {
 	var wg sync.WaitGroup
 	for _, k := range due(s, q, now, func(K) bool { return true }) {
 		wg.Go(func() {

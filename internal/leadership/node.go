@@ -30,7 +30,7 @@ type Node struct {
 	ElectionTimeout  time.Duration
 	CallTimeout      time.Duration // bounds a call to a member that is silent but not known to be gone
 	AutoReplace      time.Duration // 0 = members are not replaced by themselves
-	Fleeting         bool          // members have no disks with which they could come back
+	Diskless         bool          // members have no disks with which they could come back
 	Limits           rule.Limits
 	Clock            hook.Clock
 	Logger           *slog.Logger

@@ -33,16 +33,16 @@ func (r repair) String() string {
 	return "removing " + transport.NodeID(r.server) + ", which is dead"
 }
 
-// nextRepair decides on the next step. after is Options.AutoReplace: so long a voter must have been silent to be dead, and
-// a nonvoter must have answered to be trusted with a vote.
+// nextRepair decides on the next step. after is Options.AutoReplace: how long a voter must be silent to count as dead, and
+// how long a nonvoter must answer to get a vote.
 //
 // An odd number of voters gets one more: it can lose as many as before, and while the dead one is a member it may still
-// come back and help. An even number bears no more failures than the odd one below it. So there the dead one goes, also
+// come back and help. An even number tolerates no more failures than the odd one below it. So there the dead one goes, also
 // when nobody took its place.
 //
-// Fleeting members never come back. So each that is dead goes, with or without a vote, and whoever waits gets its vote by asking for it,
+// Diskless members never come back. So each that is dead goes, with or without a vote, and whoever waits gets its vote by asking for it,
 // while all voters answer (see changer.allVotersAnswer).
-func nextRepair(servers []raft.Server, seen map[raft.ServerID]Liveness, after time.Duration, fleeting bool) repair {
+func nextRepair(servers []raft.Server, seen map[raft.ServerID]Liveness, after time.Duration, diskless bool) repair {
 	voters, alive := 0, 0
 	var dead, spare raft.ServerID
 	for _, s := range servers {
@@ -55,7 +55,7 @@ func nextRepair(servers []raft.Server, seen map[raft.ServerID]Liveness, after ti
 			}
 		}
 		switch {
-		case m.Lasts < after || m.Answers == (voter || fleeting):
+		case m.Lasts < after || m.Answers == (voter || diskless):
 		case !m.Answers && m.Lasts > seen[dead].Lasts:
 			dead = s.ID
 		case m.Answers && m.Lasts > seen[spare].Lasts:
@@ -65,7 +65,7 @@ func nextRepair(servers []raft.Server, seen map[raft.ServerID]Liveness, after ti
 	switch {
 	case dead == "" || alive <= voters/2:
 		return repair{}
-	case voters%2 == 0 || fleeting:
+	case voters%2 == 0 || diskless:
 		return repair{server: dead}
 	case spare != "":
 		return repair{server: spare, vote: true}
@@ -109,7 +109,7 @@ func (w *repairer) look(passed time.Duration) bool {
 
 // next is the next step by what was seen last.
 func (w *repairer) next(c raft.Configuration) repair {
-	return nextRepair(c.Servers, w.term.changer.claims.without(w.seen), w.term.node.AutoReplace, w.term.node.Fleeting)
+	return nextRepair(c.Servers, w.term.changer.claims.without(w.seen), w.term.node.AutoReplace, w.term.node.Diskless)
 }
 
 // repair looks after the members until the term ends. It counts time in looks: one that comes late, because this

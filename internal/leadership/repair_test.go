@@ -141,7 +141,7 @@ func TestNextRepairChooses(t *testing.T) {
 }
 
 // Members that never come back go when they are dead, with or without a vote, as long as a majority lives. Nobody gets a vote that way.
-func TestNextRepairOfFleeting(t *testing.T) {
+func TestNextRepairOfDiskless(t *testing.T) {
 	servers := []raft.Server{{ID: "a.1"}, {ID: "b.1"}, {ID: "c.1"}, {ID: "d.1", Suffrage: raft.Nonvoter}, {ID: "e.1", Suffrage: raft.Nonvoter}}
 	for _, c := range []struct {
 		seen [5]Liveness

@@ -182,7 +182,7 @@ func (c *changer) replaceDisk(ctx context.Context, old raft.Server, server raft.
 	case there != server || !fresh:
 		return 0, fmt.Errorf("%w: node %s at %s is not fresh; give it an empty directory", fault.ErrWrongCell, id, addr)
 	}
-	if n.Fleeting && a.Fleeting {
+	if n.Diskless && a.Diskless {
 		c.claims.want(old.ID) // the process has been started again, and the one before it had no disk that could come back
 	}
 	conf := n.configuration()

@@ -134,7 +134,7 @@ func (w *memberWatch) replacedBy(old raft.ServerID) string {
 	if after := w.c.AutoReplace; after > 0 && w.silent[old] != nil && w.silent[old].For() >= after-2*checkEvery {
 		return "AutoReplace"
 	}
-	if w.c.Fleeting {
+	if w.c.Diskless {
 		return "restart"
 	}
 	return "operator"

@@ -31,7 +31,7 @@ import (
 type Config struct {
 	HeartbeatTimeout time.Duration
 	AutoReplace      time.Duration
-	Fleeting         bool
+	Diskless         bool
 	Clock            hook.Clock
 	Logger           *slog.Logger // from NewLogger
 	Witness          *witness.Voter
