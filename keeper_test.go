@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// The schedule of one session with a lease of 12 s, as a story. Nothing here sleeps.
+// The schedule of one session with a lease of 12 s, step by step. Nothing here sleeps.
 func TestSchedule(t *testing.T) {
-	const lease, beat = 12 * time.Second, 100 * time.Millisecond
-	k := newSchedule(beat)
+	const lease, heartbeat = 12 * time.Second, 100 * time.Millisecond
+	k := newSchedule(heartbeat)
 	k.random = func(time.Duration) time.Duration { return 0 }
 	step := func(what string, now time.Duration, o outlook, want care) {
 		t.Helper()
@@ -38,13 +38,13 @@ func TestSchedule(t *testing.T) {
 	patience(2 * s)                     // twice as long as the last one took
 	step("nothing to do", 2*s, outlook{lease: lease, end: 13 * s}, care{look: 4 * s})
 	step("a lock", 2*s, outlook{lease: lease, end: 13 * s, locks: true}, care{watchful: true, look: 2*s + keeperTick})
-	step("unlocked", 2*s+beat, outlook{lease: lease, end: 13 * s}, care{watchful: true, look: 2*s + beat + keeperTick})
+	step("unlocked", 2*s+heartbeat, outlook{lease: lease, end: 13 * s}, care{watchful: true, look: 2*s + heartbeat + keeperTick})
 	step("for long", 3*s, outlook{lease: lease, end: 13 * s}, care{look: 4 * s})
 	step("a grant to acknowledge", 3*s, outlook{lease: lease, end: 13 * s, grants: true}, care{send: true, look: 8 * s})
 	answered(3*s, 3*s, false, true, 4*s) // which renewed nothing
 	step("due", 4*s, outlook{lease: lease, end: 13 * s}, care{send: true, all: true, look: 9 * s})
 	// Failures are repeated at intervals that double up to a twelfth of the lease.
-	for now, pause := 5*s, beat/2; pause <= 4*s; pause *= 2 {
+	for now, pause := 5*s, heartbeat/2; pause <= 4*s; pause *= 2 {
 		answered(now, 4*s, true, false, now+min(pause, lease/retriesByLease)*3/4)
 		now = k.due
 		step("again", now, outlook{lease: lease, end: math.MaxInt64}, care{send: true, all: true, look: now + keeperIdle})
