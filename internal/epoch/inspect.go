@@ -61,12 +61,12 @@ type Server struct {
 // does. If it is refused as damaged, it reads a copy, which it makes in dir and removes: what can be saved of the files is still
 // for somebody to decide.
 func Inspect(dir string) (Node, error) {
-	n, err := inspect(storage.Config{Dir: dir, Whoever: true})
+	n, err := inspect(storage.Config{Dir: dir, AnyIdentity: true})
 	if !errors.Is(err, fault.ErrCorrupt) {
 		return n, err
 	}
 	err = storage.ReadSalvaged(dir, func(dir string) (err error) {
-		n, err = inspect(storage.Config{Dir: dir, Whoever: true, Lossy: true})
+		n, err = inspect(storage.Config{Dir: dir, AnyIdentity: true, Lossy: true})
 		return err
 	})
 	n.Damaged = true

@@ -29,7 +29,7 @@ func TestInspect(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := Recover(storage.Config{Dir: p.Dir, Whoever: true}, nil); err != nil {
+	if err := Recover(storage.Config{Dir: p.Dir, AnyIdentity: true}, nil); err != nil {
 		t.Fatal(err)
 	}
 	wantRecovered(t, standingOf(t, p))
@@ -65,7 +65,7 @@ func TestInspectDamaged(t *testing.T) {
 		if _, err := storage.Open(p.Config); !errors.Is(err, fault.ErrCorrupt) {
 			t.Errorf("%s: it opens: %v", name, err)
 		}
-		c := storage.Config{Dir: p.Dir, Whoever: true, Lossy: true}
+		c := storage.Config{Dir: p.Dir, AnyIdentity: true, Lossy: true}
 		if err = Recover(c, nil); errors.Is(err, fault.ErrCorrupt) {
 			err = storage.Salvage(p.Dir, func(dir string) error {
 				c.Dir = dir

@@ -158,8 +158,8 @@ func TestRecoverInterrupted(t *testing.T) {
 			boom := errors.New("boom")
 			writes := 0
 			c := p.Config
-			c.Whoever, c.ID, c.Cell = true, "", ""
-			c.Fault = func(string) error {
+			c.AnyIdentity, c.ID, c.Cell = true, "", ""
+			c.InjectError = func(string) error {
 				if writes++; writes >= fail {
 					return boom
 				}
@@ -188,7 +188,7 @@ func TestRecoverInterrupted(t *testing.T) {
 				wantRecovered(t, g)
 				continue
 			}
-			c.Fault = nil
+			c.InjectError = nil
 			if err := Recover(c, nil); err != nil {
 				t.Fatal(err)
 			}
@@ -207,7 +207,7 @@ func TestRecoverRefuses(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := fresh.Config
-	c.Whoever = true
+	c.AnyIdentity = true
 	if err := Recover(c, nil); !errors.Is(err, fault.ErrWrongCell) {
 		t.Errorf("a node of no cell: %v", err)
 	}
@@ -219,7 +219,7 @@ func TestRecoverRefuses(t *testing.T) {
 		t.Fatal(err)
 	}
 	c = gone.Config
-	c.Whoever = true
+	c.AnyIdentity = true
 	if err := Recover(c, nil); !errors.Is(err, fault.ErrRemoved) {
 		t.Errorf("a node that was removed: %v", err)
 	}
@@ -237,7 +237,7 @@ func TestRecoverRefuses(t *testing.T) {
 			t.Fatal(err)
 		}
 		c := p.Config
-		c.Whoever = true
+		c.AnyIdentity = true
 		if err := Recover(c, nil); err == nil || errors.Is(err, fault.ErrCorrupt) == (name == "no command") {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -39,11 +39,11 @@ func (w contextWriter) Write(p []byte) (int, error) {
 
 // Member is the node that Restore makes.
 type Member struct {
-	ID, Cell string
-	Addr     string                // where others are told to find it
-	Dir      string                // absent or empty; "" = Disk
-	Disk     *hook.Disk            // empty
-	Fault    func(op string) error // see storage.Config
+	ID, Cell    string
+	Addr        string                // where others are told to find it
+	Dir         string                // absent or empty; "" = Disk
+	Disk        *hook.Disk            // empty
+	InjectError func(op string) error // see storage.Config
 }
 
 // Restore makes the only member of a cell that has what the backup in r has. It reads all of that before it writes to the disk.
@@ -69,7 +69,7 @@ func Restore(r io.Reader, m Member) error {
 		return fmt.Errorf("%w: backup: %w", fault.ErrCorrupt, err)
 	}
 	build := func(c storage.Config) error {
-		c.ID, c.Cell, c.Fault = m.ID, m.Cell, m.Fault
+		c.ID, c.Cell, c.InjectError = m.ID, m.Cell, m.InjectError
 		s, err := storage.Open(c)
 		if err != nil {
 			return err

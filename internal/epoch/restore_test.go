@@ -65,7 +65,7 @@ func TestRestoreRefuses(t *testing.T) {
 		if err := Restore(bytes.NewReader(c.backup), Member{ID: "n1", Cell: c.cell, Disk: disk}); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		}
-		if err := Recover(storage.Config{Disk: disk, Whoever: true}, nil); err == nil {
+		if err := Recover(storage.Config{Disk: disk, AnyIdentity: true}, nil); err == nil {
 			t.Errorf("%s: there is a node", name)
 		}
 	}

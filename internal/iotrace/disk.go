@@ -288,9 +288,9 @@ func (c content) write(path string) error {
 	return errors.Join(err, f.Close())
 }
 
-// Lost is what a kernel makes of a sync that failed: what was written counts as clean, the program reads it, and no later sync
+// FailedSync is what a kernel makes of a sync that failed: what was written counts as clean, the program reads it, and no later sync
 // writes it.
-func (d *Disk) Lost(c *Call) {
+func (d *Disk) FailedSync(c *Call) {
 	if f := d.files[c.Path]; f != nil && !f.dir {
 		f.pending = nil
 	}

@@ -54,3 +54,23 @@ func TestQueueIsBounded(t *testing.T) {
 		}
 	})
 }
+
+// A command has left the queue when its caller gets the answer, so the caller's next command finds room.
+func TestAnsweredCommandHasLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := found(t, Config{}, "n0")[0]
+		newCaller(t, n)
+		synctest.Wait()
+		p, before := n.proposer, queued(n)
+		const number, size = 1 << 40, 100
+		p.mu.Lock()
+		p.mu.entries[number] = &batch{commands: 1, bytes: size}
+		p.mu.commands++
+		p.mu.bytes += size
+		p.mu.Unlock()
+		p.deliver(number, nil)
+		if now := queued(n); now != before {
+			t.Errorf("%d bytes are counted after the answer, want %d", now, before)
+		}
+	})
+}

@@ -113,7 +113,7 @@ func TestLogTailFails(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Wait() // the first write is with the disk
-		s.c.Fault = func(string) error { return broken }
+		s.c.InjectError = func(string) error { return broken }
 		if err := s.Logs().StoreLogs(entries(5, 5, 1)); err != nil {
 			t.Fatal(err)
 		}
@@ -137,9 +137,9 @@ func TestLogTailFails(t *testing.T) {
 			t.Fatal(err)
 		}
 		done := returned(func() { _ = s.AwaitSynced(2) })
-		time.Sleep(storeStop + time.Millisecond)
+		time.Sleep(defaultWriteTimeout + time.Millisecond)
 		if !done() || s.err() == nil {
-			t.Errorf("the waiter returned %v after the disk hung for %v: %v", done(), storeStop, s.err())
+			t.Errorf("the waiter returned %v after the disk hung for %v: %v", done(), defaultWriteTimeout, s.err())
 		}
 		close(release)
 	})

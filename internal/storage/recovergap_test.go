@@ -16,7 +16,7 @@ func TestRecoverOfGapInFullSide(t *testing.T) {
 		t.Fatal(err)
 	}
 	release := make(chan struct{})
-	p.Fault = func(op string) error {
+	p.InjectError = func(op string) error {
 		if op == "move" {
 			<-release
 		}

@@ -167,7 +167,7 @@ func TestNewEpochKeepsOldSnapshot(t *testing.T) {
 		s.snap.chunk = snapChunkBytes
 		data := blob(1, snapSlack+1<<10)
 		id := snapshot(t, s, 10, 1, data)
-		s.c.Fault = func(op string) error {
+		s.c.InjectError = func(op string) error {
 			if op == "meta" {
 				return errInjected
 			}
@@ -283,7 +283,7 @@ func TestSnapshotPowerCut(t *testing.T) {
 				complete = append(complete, uint64(c.Data[1]))
 			case c.Err == syscall.EIO:
 				failed = true
-				disk.Lost(c)
+				disk.FailedSync(c)
 			case c.Err == 0:
 				if err := disk.Do(c); err != nil {
 					t.Fatal(err)

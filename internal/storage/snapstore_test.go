@@ -152,7 +152,7 @@ func TestSnapshotFault(t *testing.T) {
 		}
 		for fail := 1; fail <= 4; fail++ { // three batches and the meta
 			n := 0
-			s.c.Fault = func(string) error {
+			s.c.InjectError = func(string) error {
 				if n++; n == fail {
 					return full
 				}
@@ -171,7 +171,7 @@ func TestSnapshotFault(t *testing.T) {
 			if !errors.Is(err, full) {
 				t.Errorf("write %d: %v, want %v", fail, err, full)
 			}
-			s.c.Fault = nil
+			s.c.InjectError = nil
 			wantSnapshots(t, s, want, id)
 			wantStored(t, s, 2)
 		}

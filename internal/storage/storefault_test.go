@@ -45,7 +45,7 @@ func TestStoreFailStop(t *testing.T) {
 				s := p.founded(t)
 				store1(t, s, entries(2, 10, 1))
 				var calls atomic.Int64
-				s.c.Fault = func(got string) error {
+				s.c.InjectError = func(got string) error {
 					calls.Add(1)
 					if got != op {
 						t.Errorf("operation is %q, want %q", got, op)
@@ -80,7 +80,7 @@ func TestStoreFailStop(t *testing.T) {
 				if n := calls.Load(); n != 1 {
 					t.Errorf("%d operations reached the disk, want 1", n)
 				}
-				s.c.Fault = nil
+				s.c.InjectError = nil
 				if err := s.Close(); err != nil {
 					t.Error(err)
 				}
@@ -99,7 +99,7 @@ func TestStoreFaultFounding(t *testing.T) {
 			both(t, func(t *testing.T, p *place) {
 				s := p.open(t)
 				n := 0
-				s.c.Fault = func(string) error {
+				s.c.InjectError = func(string) error {
 					if n++; n > fail {
 						return errInjected
 					}
@@ -190,7 +190,7 @@ func TestStoreDeleteCrash(t *testing.T) {
 				// Each round fails one write later, until none fails.
 				for fail := 1; ; fail++ {
 					calls := 0
-					s.c.Fault = func(string) error {
+					s.c.InjectError = func(string) error {
 						if calls++; calls == fail {
 							return errInjected
 						}
@@ -198,7 +198,7 @@ func TestStoreDeleteCrash(t *testing.T) {
 					}
 					from, to := max(c.from, s.log.first.Load()), min(c.to, s.log.last.Load())
 					ended := exits(func() { _ = s.Logs().DeleteRange(from, to) })
-					s.c.Fault = nil
+					s.c.InjectError = nil
 					if err := s.Close(); err != nil {
 						t.Fatal(err)
 					}
@@ -286,7 +286,7 @@ func TestStoreWatchdog(t *testing.T) {
 		p := &place{Config: Config{ID: "n1", Cell: "c", Slow: 500 * time.Millisecond}}
 		s := p.founded(t)
 		release := make(chan struct{})
-		s.c.Fault = nil
+		s.c.InjectError = nil
 		s.file = slowLog{s.file, release}
 		go func() { _ = s.Logs().StoreLogs(entries(2, 2, 1)) }()
 		synctest.Wait()
@@ -308,7 +308,7 @@ func TestStoreWatchdog(t *testing.T) {
 			_ = s.Logs().StoreLogs(entries(3, 3, 1))
 			returned = true
 		}()
-		time.Sleep(storeStop + time.Millisecond)
+		time.Sleep(defaultWriteTimeout + time.Millisecond)
 		select {
 		case <-p.failed:
 		default:
@@ -415,7 +415,7 @@ func TestStoreRaft(t *testing.T) {
 			both(t, func(t *testing.T, p *place) {
 				synctestOr(t, p.Dir == "", func(t *testing.T) {
 					var on atomic.Bool
-					p.Fault = func(got string) error {
+					p.InjectError = func(got string) error {
 						if on.Load() && got == op {
 							return errInjected
 						}

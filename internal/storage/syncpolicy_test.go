@@ -310,7 +310,7 @@ func TestSyncFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &place{Config: Config{Disk: new(hook.Disk), ID: "n1", Cell: "c", Sync: SyncEverySecond}}
 		s := p.founded(t)
-		s.c.Fault = func(op string) error {
+		s.c.InjectError = func(op string) error {
 			if op == "sync" {
 				return errInjected
 			}
