@@ -17,6 +17,9 @@ import (
 // olderSuffix ends the name of a file that was snap.db before a newer snapshot came.
 const olderSuffix = ".older"
 
+// onceSuffix ends the ID of a snapshot whose file was written once. Earlier releases changed snap.db in place.
+const onceSuffix = "-once"
+
 // errReplaced ends a node whose files are not its own any more.
 var errReplaced = errors.New("the directory was removed or replaced while the node ran")
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"go.etcd.io/bbolt"
@@ -336,5 +337,33 @@ func cutSnapshots(t *testing.T, disk *iotrace.Disk, dir string, complete []uint6
 		if err := errors.Join(s.Close(), os.RemoveAll(dir)); err != nil {
 			t.Fatal(err)
 		}
+	}
+}
+
+// Open does not write to a snapshot file of this release. It writes the meta pages of one that an earlier release has changed in place,
+// because a sync of that release may have failed.
+func TestSnapshotFileIsWrittenOnce(t *testing.T) {
+	p := places(t)["dir"]
+	s := p.founded(t)
+	snapshot(t, s, 10, 1, blob(10, 5000))
+	closeStore(t, s)
+	writes := func() bool {
+		path, past := filepath.Join(p.Dir, snapFileName), time.Unix(1e9, 0)
+		if err := os.Chtimes(path, past, past); err != nil {
+			t.Fatal(err)
+		}
+		closeStore(t, p.open(t))
+		info, err := os.Stat(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return !info.ModTime().Equal(past)
+	}
+	if writes() {
+		t.Error("a file of this release was written to")
+	}
+	addInOneFile(t, p, 20, blob(20, 5000), true)
+	if !writes() {
+		t.Error("the meta pages of an earlier release were not written again")
 	}
 }
