@@ -20,17 +20,16 @@ const (
 )
 
 // lastHour gives what status --watch shows below the state of the cell: who holds what, and what happened. The cell leader is asked for
-// it, or else all that answer.
+// it. If there is none, or it has an older release, all that answer are asked.
 func (c *call) lastHour(ctx context.Context, answers []chubby.Probed) string {
-	var addrs []string
+	var addrs, leader []string
 	name := ""
 	for _, a := range answers {
 		if a.Err == nil {
 			name = a.Status.Cell
 			addrs = append(addrs, a.Addr)
 			if a.Status.Role == chubby.RoleLeader {
-				addrs = []string{a.Addr}
-				break
+				leader = []string{a.Addr}
 			}
 		}
 	}
@@ -42,10 +41,16 @@ func (c *call) lastHour(ctx context.Context, answers []chubby.Probed) string {
 	if err != nil {
 		return ""
 	}
-	o.Addrs, o.Cell = addrs, name
+	if o.Addrs, o.Cell = leader, name; leader == nil {
+		o.Addrs = addrs
+	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	v, err := chubby.ProbeOverview(ctx, o, "")
+	if errors.Is(err, chubby.ErrConflict) && leader != nil {
+		o.Addrs = addrs
+		v, err = chubby.ProbeOverview(ctx, o, "")
+	}
 	return lastHourText(answers, v, err)
 }
 
