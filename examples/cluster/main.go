@@ -20,7 +20,7 @@
 // The nodes read the configuration files of ChubbyGo, in config. With -files the last lines say what each field became. A new
 // program needs no such files: it fills in chubby.Options.
 //
-// Reading: main.go sets the stage, show.go is the play, node.go what a service does with chubby, resource.go what a lock
+// Reading: main.go sets the stage, show.go is the play, node.go what a service does with chubby. The type resource is what a lock
 // protects. process.go and protocol.go are how the parent talks to its processes, which has nothing to do with chubby.
 package main
 
