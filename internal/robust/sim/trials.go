@@ -309,7 +309,8 @@ func (r *run) cutLine(f Fault) bool {
 		r.fail("n%d and the cell leader n%d do not reach each other, and both reach others: a write took %v, bound %v: %v", far, lead, took, bound, err)
 	}
 	time.Sleep(2 * r.plan.Lease)
-	if r.plan.Clocks != Wild && r.plan.Lease > r.plan.settle() && l.Context().Err() != nil {
+	// The way around takes ten heartbeats, and a third of the lease may have passed since the last KeepAlive; see docs/guarantees.md.
+	if r.plan.Clocks != Wild && r.plan.Lease > max(r.plan.settle(), 15*r.plan.Heartbeat) && l.Context().Err() != nil {
 		r.fail("n%d and the cell leader n%d do not reach each other, and both reach others: a lock is lost: %v", far, lead, context.Cause(l.Context()))
 	}
 	_ = l.Unlock(ctx) // it may be lost
