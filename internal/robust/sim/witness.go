@@ -160,7 +160,10 @@ func (r *run) level() {
 		return
 	}
 	r.register.mend()
-	if list := r.register.holders; !until(time.Minute, func() bool { return len(list()) == 2 }) {
-		r.fail("all faults are over, and only %v has everything", list())
+	time.Sleep(10 * time.Second) // until then a call that hangs may keep its node from asking again
+	// The register alone does not tell: its value may be that of a witness which was removed while the cell had three nodes.
+	votes := func(i int) bool { return r.cell.Node(i).Status().Witness.Votes }
+	if list := r.register.holders; !until(time.Minute, func() bool { return votes(0) && votes(1) && len(list()) == 2 }) {
+		r.fail("all faults are over, and the witness has no vote, or only %v has everything", list())
 	}
 }
