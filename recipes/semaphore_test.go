@@ -58,8 +58,8 @@ func TestSemaphore(t *testing.T) {
 		// Whoever lost a permit is refused where the next holder of its number was.
 		before, ctx := p.Sequencer(), p.Context()
 		must(t, p.Release(t.Context()))
-		if ctx.Err() == nil || !errors.Is(p.Err(), chubby.ErrNotHeld) {
-			t.Errorf("after Release: context %v, Err %v", ctx.Err(), p.Err())
+		if ctx.Err() == nil || !errors.Is(p.GoneReason(), chubby.ErrNotHeld) {
+			t.Errorf("after Release: context %v, Err %v", ctx.Err(), p.GoneReason())
 		}
 		wantErr(t, p.Release(t.Context()), chubby.ErrNotHeld)
 		r, err := b.TryAcquire(t.Context())

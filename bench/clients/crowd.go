@@ -299,7 +299,7 @@ func (c *crowd) answer(question string) (answer string, err error) {
 		lost, shaken := 0, 0
 		for _, l := range c.locks {
 			switch {
-			case l.Err() != nil:
+			case l.GoneReason() != nil:
 				lost++
 			case l.Context().Err() != nil:
 				shaken++

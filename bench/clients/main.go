@@ -169,7 +169,7 @@ func (d *driver) dialled(ctx context.Context) error {
 		lost, shaken := 0, 0
 		for _, l := range locks {
 			switch {
-			case l.Err() != nil:
+			case l.GoneReason() != nil:
 				lost++
 			case l.Context().Err() != nil:
 				shaken++

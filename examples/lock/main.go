@@ -85,8 +85,8 @@ func run(ctx context.Context, out io.Writer) (err error) {
 	if err := ann.Close(ctx); err != nil {
 		return err
 	}
-	<-late.Done()
-	fmt.Fprintln(out, "ann lost the lock:", late.Err())
+	<-late.Context().Done()
+	fmt.Fprintln(out, "ann lost the lock:", context.Cause(late.Context()))
 	next, err := bob.Lock(ctx, path)
 	if err != nil {
 		return err

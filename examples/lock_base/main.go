@@ -185,8 +185,8 @@ func (s *show) bound(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	<-l.Done()
-	if err := l.Err(); !errors.Is(err, chubby.ErrLockLost) {
+	<-l.Context().Done()
+	if err := context.Cause(l.Context()); !errors.Is(err, chubby.ErrLockLost) {
 		return fmt.Errorf("after its time the lock ended with %v, want %v", err, chubby.ErrLockLost)
 	}
 	s.say("ann may hold it for 50 ms: %v", chubby.ErrLockLost)

@@ -53,7 +53,7 @@ func apiOperate(s *apiCase) {
 		s.Fatalf("%s: Locks gave %+v", s.name, found)
 	}
 	s.is("EndSession", s.c.EndSession(s.ctx(), found[0].Holders[0].Session), nil)
-	<-l.Done()
+	<-l.Gone()
 	s.is("EndSession again", s.c.EndSession(s.ctx(), session.ID()), chubby.ErrNotFound)
 	next, err := s.c.TryLock(s.ctx(), path)
 	s.is("TryLock afterwards", err, nil)

@@ -77,13 +77,13 @@ func TestD3TimedLockFreesNoLaterHolder(t *testing.T) {
 			if round%2 == 0 {
 				mustUnlock(t, timed) // in time
 			} else {
-				<-timed.Done() // by itself
+				<-timed.Gone() // by itself
 			}
 			next := mustLock(t, cell.Node((round+1)%3), "/l")
 			ctx := next.Context()
 			time.Sleep(10 * hold)
-			if ctx.Err() != nil || next.Err() != nil {
-				t.Fatalf("round %d: the next holder lost the lock: %v", round, next.Err())
+			if ctx.Err() != nil || next.GoneReason() != nil {
+				t.Fatalf("round %d: the next holder lost the lock: %v", round, next.GoneReason())
 			}
 			for i := range 3 {
 				info, err := cell.Node(i).LockInfo(t.Context(), "/l")
@@ -121,8 +121,8 @@ func TestD5SnapshotsKeepLocksAndSessions(t *testing.T) {
 			}
 		}
 		awayFrom(t, cell, holder) // so that it is one of the restarted ones that knows
-		if ctx.Err() != nil || shared.Err() != nil {
-			t.Fatalf("the holder lost its locks: %v, %v", context.Cause(ctx), shared.Err())
+		if ctx.Err() != nil || shared.GoneReason() != nil {
+			t.Fatalf("the holder lost its locks: %v, %v", context.Cause(ctx), shared.GoneReason())
 		}
 		for _, i := range others(3, holder) {
 			info, err := cell.Node(i).LockInfo(t.Context(), "/l")

@@ -32,8 +32,8 @@ func TestDialName(t *testing.T) {
 			began := time.Now()
 			_, err := c.Set(within(t, time.Minute), "/x", nil)
 			t.Logf("%s: a write took %v", when, time.Since(began))
-			if time.Sleep(3 * time.Second); err != nil || held.Err() != nil { // more than the lease, and less than AutoReplace
-				t.Fatalf("%s: write %v, lock %v", when, err, held.Err())
+			if time.Sleep(3 * time.Second); err != nil || held.GoneReason() != nil { // more than the lease, and less than AutoReplace
+				t.Fatalf("%s: write %v, lock %v", when, err, held.GoneReason())
 			}
 		}
 		for _, p := range d.pods {

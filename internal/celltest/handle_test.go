@@ -366,7 +366,7 @@ func TestHandlePoison(t *testing.T) {
 
 		h.Poison()
 		h.Poison()
-		if l.Context().Err() == nil || !errors.Is(l.Err(), chubby.ErrNotHeld) {
+		if l.Context().Err() == nil || !errors.Is(l.GoneReason(), chubby.ErrNotHeld) {
 			t.Error("the lock outlived its handle")
 		}
 		again, err := other.Lock(ctx, dir+"/f")
@@ -544,8 +544,8 @@ func TestHandleSurvivesLeader(t *testing.T) {
 		if _, err := h.SetContents(ctx, []byte("on")); err != nil {
 			t.Error(err)
 		}
-		if q, err := h.GetSequencer(); err != nil || q != l.Sequencer() || l.Err() != nil {
-			t.Error(q, err, l.Err())
+		if q, err := h.GetSequencer(); err != nil || q != l.Sequencer() || l.GoneReason() != nil {
+			t.Error(q, err, l.GoneReason())
 		}
 		_ = gone
 		// The dead node's session ends with its lease, and its handles with it.

@@ -56,7 +56,7 @@ func TestD9D10OnlyTheOwnerReleases(t *testing.T) {
 		wantErr(t, "Release once more", a.Release(ctx), chubby.ErrNotHeld)
 		wantErr(t, "Unlock once more", first.Unlock(ctx), chubby.ErrNotHeld)
 		wantErr(t, "Release by one who never had it", b.Release(ctx), chubby.ErrNotHeld)
-		if err := next.Err(); err != nil {
+		if err := next.GoneReason(); err != nil {
 			t.Error("the present holder lost it:", err)
 		}
 		if err := later.Release(ctx); err != nil {

@@ -258,7 +258,7 @@ func (h *lockHistory) hold(ctx context.Context, rng *rand.Rand, node int, n *chu
 		}
 		cancel()
 		pause(ctx, upTo(rng, h.lease/2))
-		if look(); l.Err() != nil {
+		if look(); l.GoneReason() != nil {
 			break
 		}
 	}
@@ -274,7 +274,7 @@ func (h *lockHistory) hold(ctx context.Context, rng *rand.Rand, node int, n *chu
 	switch {
 	case err == nil:
 		h.add(start, h.now(), c, lincheck.LockAnswer{})
-	case errors.Is(err, chubby.ErrNotHeld) && l.Err() != nil && errors.Is(l.Err(), chubby.ErrNotHeld):
+	case errors.Is(err, chubby.ErrNotHeld) && l.GoneReason() != nil && errors.Is(l.GoneReason(), chubby.ErrNotHeld):
 		h.add(start, h.now(), c, lincheck.LockAnswer{Refused: true})
 	default:
 		// It ends unseen. A clock that could be trusted had it alive until the call.

@@ -44,15 +44,15 @@ func TestMaxHold(t *testing.T) {
 		ctx, start := l.Context(), time.Now()
 		granted, at := lockSoon(t, cell.Node(1), "/m")
 		time.Sleep(hold - time.Millisecond)
-		if ctx.Err() != nil || l.Err() != nil {
-			t.Fatalf("a moment before: %v, %v", context.Cause(ctx), l.Err())
+		if ctx.Err() != nil || l.GoneReason() != nil {
+			t.Fatalf("a moment before: %v, %v", context.Cause(ctx), l.GoneReason())
 		}
 		time.Sleep(time.Millisecond)
-		if ctx.Err() == nil || !errors.Is(context.Cause(ctx), chubby.ErrLockLost) || !errors.Is(l.Err(), chubby.ErrLockLost) || l.Context().Err() == nil {
-			t.Errorf("at its end: %v, %v", context.Cause(ctx), l.Err())
+		if ctx.Err() == nil || !errors.Is(context.Cause(ctx), chubby.ErrLockLost) || !errors.Is(l.GoneReason(), chubby.ErrLockLost) || l.Context().Err() == nil {
+			t.Errorf("at its end: %v, %v", context.Cause(ctx), l.GoneReason())
 		}
 		select {
-		case <-l.Done():
+		case <-l.Gone():
 		default:
 			t.Error("Done is open")
 		}
@@ -78,7 +78,7 @@ func TestMaxHoldTellsByItself(t *testing.T) {
 		l := mustLock(t, cell.Node(0), "/m", chubby.MaxHold(time.Second))
 		start := time.Now()
 		<-l.Context().Done()
-		<-l.Done()
+		<-l.Gone()
 		wantBetween(t, "Done", time.Since(start), time.Second, 1100*time.Millisecond)
 	})
 }
@@ -144,7 +144,7 @@ func TestMaxHoldUnacknowledged(t *testing.T) {
 		start := time.Now()
 		cell.Partition([]int{0}, []int{1}, []int{2})
 		granted, at := lockSoon(t, cell.Node(1), "/m")
-		<-l.Done()
+		<-l.Gone()
 		wantBetween(t, "the holder knows", time.Since(start), 2*time.Second, 2100*time.Millisecond)
 		time.Sleep(time.Until(start.Add(5 * time.Second)))
 		if len(granted) > 0 {
@@ -173,8 +173,8 @@ func TestMaxHoldOfFrozenHolder(t *testing.T) {
 			cell.Resume(holder)
 			if !atOnce { // else it believes in its lock, and its Unlock goes to the cell
 				time.Sleep(time.Second) // of the 18 s and more that its own clock leaves it
-				if !errors.Is(l.Err(), chubby.ErrLockLost) || l.Context().Err() == nil {
-					t.Errorf("after the freeze: %v", l.Err())
+				if !errors.Is(l.GoneReason(), chubby.ErrLockLost) || l.Context().Err() == nil {
+					t.Errorf("after the freeze: %v", l.GoneReason())
 				}
 			}
 			if err := l.Unlock(t.Context()); !errors.Is(err, chubby.ErrNotHeld) {
@@ -261,6 +261,6 @@ func TestMaxHoldOptions(t *testing.T) {
 		}
 		// The cell counts whole milliseconds, and never fewer than the holder.
 		l := mustLock(t, cell.Node(0), "/m", chubby.MaxHold(1500*time.Microsecond))
-		<-l.Done()
+		<-l.Gone()
 	})
 }

@@ -266,8 +266,8 @@ func TestOverload(t *testing.T) {
 					t.Errorf("%d calls waited", most.Load())
 				}
 				for _, l := range locks {
-					if l.Err() != nil {
-						t.Errorf("a lock was lost: %v", l.Err())
+					if l.GoneReason() != nil {
+						t.Errorf("a lock was lost: %v", l.GoneReason())
 					}
 				}
 			})

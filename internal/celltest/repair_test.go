@@ -58,7 +58,7 @@ func TestAutoReplace(t *testing.T) {
 			}
 		}
 		wantMembers(t, "after it", spare, left)
-		if err := held.Err(); err != nil {
+		if err := held.GoneReason(); err != nil {
 			t.Errorf("a lock of the node that took the place: %v", err)
 		}
 		l.check(cell.Nodes()...)

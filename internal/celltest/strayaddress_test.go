@@ -50,8 +50,8 @@ func TestStrayAddress(t *testing.T) {
 				}
 			}
 		}
-		if l.Err() != nil {
-			t.Errorf("the lock: %v", l.Err())
+		if l.GoneReason() != nil {
+			t.Errorf("the lock: %v", l.GoneReason())
 		}
 		if _, err := late.TryLock(t.Context(), "/primary"); !errors.Is(err, chubby.ErrLockHeld) {
 			t.Errorf("the lock is held, and another client got %v", err)

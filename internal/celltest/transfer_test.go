@@ -44,7 +44,7 @@ func TestTransferUnderLoad(t *testing.T) {
 		if err := leader.TransferLeadership(within(t, time.Minute), leader.Status().ID); err != nil || cell.Leader() != leader {
 			t.Errorf("transfer to the leader: %v", err)
 		}
-		if err := held.Err(); err != nil {
+		if err := held.GoneReason(); err != nil {
 			t.Errorf("a lock after transfers: %v", err)
 		}
 		l.check(cell.Nodes()...)

@@ -81,8 +81,8 @@ func TestTTLOfOthers(t *testing.T) {
 		wantBetween(t, "/again ended", endOf(t, n.Client, "/again").Sub(again), ttl, ttl+ttl/49+2*time.Second)
 		time.Sleep(time.Minute)
 		wantGet(t, n, "/held", "x")
-		if l.Err() != nil {
-			t.Errorf("the lock: %v", l.Err())
+		if l.GoneReason() != nil {
+			t.Errorf("the lock: %v", l.GoneReason())
 		}
 		mustUnlock(t, l)
 		free := time.Now()

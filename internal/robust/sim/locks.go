@@ -232,7 +232,7 @@ func (r *run) hold(ctx, call context.Context, rng *rand.Rand, place int, s *chub
 			r.work(rng, l, over)
 		}
 		pause(ctx, upTo(rng, r.plan.Lease/4))
-		if look(); l.Err() != nil {
+		if look(); l.GoneReason() != nil {
 			break
 		}
 	}
@@ -245,9 +245,9 @@ func (r *run) hold(ctx, call context.Context, rng *rand.Rand, place int, s *chub
 		r.record.locks = append(r.record.locks, operation(r.calls, lose, lincheck.LockAnswer{}, alive, alive+1))
 	}
 	switch {
-	case errors.Is(l.Err(), chubby.ErrSessionExpired):
+	case errors.Is(l.GoneReason(), chubby.ErrSessionExpired):
 		r.count("lock lost with its session")
-	case errors.Is(l.Err(), chubby.ErrLockLost):
+	case errors.Is(l.GoneReason(), chubby.ErrLockLost):
 		r.count("lock held for as long as it may be")
 	case over():
 		r.count("lock in jeopardy")
@@ -267,7 +267,7 @@ func (r *run) hold(ctx, call context.Context, rng *rand.Rand, place int, s *chub
 	switch {
 	case err == nil:
 		r.add(&r.record.locks, start, false, c, lincheck.LockAnswer{})
-	case errors.Is(err, chubby.ErrNotHeld) && errors.Is(l.Err(), chubby.ErrNotHeld) && !bounded: // else its time may have come during the call
+	case errors.Is(err, chubby.ErrNotHeld) && errors.Is(l.GoneReason(), chubby.ErrNotHeld) && !bounded: // else its time may have come during the call
 		r.add(&r.record.locks, start, false, c, lincheck.LockAnswer{Refused: true})
 	case certain:
 		lost() // it ends unseen

@@ -182,7 +182,7 @@ func (r *run) abandon() {
 	err = held.Unlock(ctx)
 	took, g := time.Since(start), <-next
 	writers.Wait()
-	if r.begun.Load() != begun || r.term() != term || held.Err() != nil && !errors.Is(held.Err(), chubby.ErrNotHeld) {
+	if r.begun.Load() != begun || r.term() != term || held.GoneReason() != nil && !errors.Is(held.GoneReason(), chubby.ErrNotHeld) {
 		return // there was other trouble
 	}
 	if handed := g.at.Sub(start); err != nil || g.err != nil || max(took, handed) > soon {

@@ -1,0 +1,75 @@
+package chubby_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+)
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// A leader is cut off. The context of its session has ended when the next process leads. The final
+// signals come only after the grace period, under their present and their deprecated names.
+func TestSessionContextEndsBeforeTheNextLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cell := chubbytest.NewCell(t, 1)
+		session, err := cell.Dial().NewSession(t.Context(), chubby.SessionOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		alive := session.Context()
+		old, err := session.Campaign(t.Context(), "/leader", nil)
+		if err != nil || alive.Err() != nil {
+			t.Fatal(err, alive.Err())
+		}
+		cell.CutClients(0)
+		if _, err := cell.Leader().Campaign(t.Context(), "/leader", nil); err != nil {
+			t.Fatal(err)
+		}
+		if !isClosed(alive.Done()) || !errors.Is(context.Cause(alive), chubby.ErrLockLost) {
+			t.Errorf("another process leads, and the context has the cause %v", context.Cause(alive))
+		}
+		if session.Context().Err() == nil {
+			t.Error("a session in jeopardy gives a live context")
+		}
+		if isClosed(old.Gone()) || old.GoneReason() != nil || old.Err() != nil || session.Err() != nil {
+			t.Errorf("within the grace period: leadership %v, session %v", old.GoneReason(), session.Err())
+		}
+		<-old.Gone()
+		if !isClosed(old.Done()) || old.GoneReason() != chubby.ErrSessionExpired || old.Err() != chubby.ErrSessionExpired {
+			t.Errorf("after the grace period: GoneReason %v, Err %v", old.GoneReason(), old.Err())
+		}
+	})
+}
+
+func TestSessionContextOfAClosedSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := chubbytest.NewCell(t, 1).Leader()
+		for _, askedBefore := range []bool{false, true} {
+			session, err := node.NewSession(t.Context(), chubby.SessionOptions{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if askedBefore && session.Context().Err() != nil {
+				t.Error("the context of a new session has ended")
+			}
+			if err := session.Close(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			if cause := context.Cause(session.Context()); cause != chubby.ErrClosed {
+				t.Errorf("asked before Close %v: cause %v, want ErrClosed", askedBefore, cause)
+			}
+		}
+	})
+}
