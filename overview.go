@@ -56,6 +56,7 @@ func pastOf(h *monitor.History) (past []PastEvent) {
 // Overview is who holds what in a cell, as one node knows it. It has at most 100 locks.
 //
 // Once there are access control lists, it names only locks that everybody may read, which is what a list with the line "*" says.
+// Past has only events at paths that everybody could read when they happened, and ever since.
 type Overview struct {
 	ID   string    // of the node
 	Time time.Time // when it was so: an earlier time if the node is cut off from the cell; zero if it has not caught up yet
@@ -107,12 +108,8 @@ func (n *Node) Overview(ctx context.Context, search string) (Overview, error) {
 		}
 		o.Locks = append(o.Locks, HeldLock{lockInfoOf(&at), l.All - len(l.Holders), l.Election, longest.Time, longest.AtLeast})
 	}
-	root := n.member.Root()
-	for _, e := range pastOf(&n.monitor.LockHistory) {
-		if !root.Guarded() || e.Path != "" && root.Public(e.Path) {
-			o.Past = append(o.Past, e)
-		}
-	}
+	n.monitor.LockHistory.HideUnreadable(n.member.Root())
+	o.Past = pastOf(&n.monitor.LockHistory)
 	return o, nil
 }
 

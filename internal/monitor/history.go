@@ -19,7 +19,7 @@ const (
 	Elected                    // Who leads at Path, after Before if that is not ""
 )
 
-// Event is one thing that happened. It takes eventBytes at most.
+// Event is one thing that happened. As LastHour returns it, it takes eventBytes at most.
 type Event struct {
 	At                time.Time
 	Lasted            time.Duration // so far, if it is Open
@@ -28,6 +28,7 @@ type Event struct {
 	Locks             int32
 	Kind              Kind
 	Open              bool // it is still so
+	hidden            bool // access control lists hide its names; see hidden.go
 }
 
 const (
@@ -39,7 +40,8 @@ const (
 	minuteMost = 4
 )
 
-// History keeps the newest events, the oldest first. The histories of a Monitor take about 70 KiB together, however much happens.
+// History keeps the newest events, the oldest first. However much happens, the histories of a
+// Monitor take about 70 KiB together, and the whole path of each event.
 type History struct {
 	most int
 
@@ -82,7 +84,7 @@ func (h *History) add(e Event) {
 func (h *History) addLocked(e Event, at time.Time) {
 	e.At = at
 	e.Who, e.Before = clip(e.Who, nameMost), clip(e.Before, nameMost)
-	e.Path = clip(e.Path, textMost-len(e.Who)-len(e.Before))
+	e.Path = strings.Clone(e.Path) // whole, because access control lists are asked about it
 	if len(h.list) == h.most {
 		copy(h.list, h.list[1:])
 		h.list = h.list[:h.most-1]
@@ -134,7 +136,8 @@ func (h *History) open(kind Kind, who string) *Event {
 	return nil
 }
 
-// LastHour returns the events that happened or ended in the last hour, or still last.
+// LastHour returns the events that happened or ended in the last hour, or still last. It leaves
+// hidden events out, and cuts long paths in their middle.
 func (h *History) LastHour() []Event {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -143,7 +146,8 @@ func (h *History) LastHour() []Event {
 		if e.Open {
 			e.Lasted = time.Since(e.At)
 		}
-		if time.Since(e.At)-e.Lasted < time.Hour {
+		if !e.hidden && time.Since(e.At)-e.Lasted < time.Hour {
+			e.Path = clip(e.Path, textMost-len(e.Who)-len(e.Before))
 			all = append(all, e)
 		}
 	}

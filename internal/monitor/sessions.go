@@ -19,30 +19,32 @@ const (
 // Applied counts and remembers expired sessions and elections, and on the cell leader it logs the expired sessions; see
 // member.Listener. It looks at each event once. It reads more only for the few events that get a line or a place in the history.
 func (m *Monitor) Applied(b member.Batch) {
-	expired := 0
+	expired, listsChanged := 0, false
 	for i := range b.Events {
+		listsChanged = listsChanged || b.Events[i].ChangesLists()
 		switch e := &b.Events[i]; {
 		case e.Expired:
 			expired++
 			if b.Current && m.LockHistory.room(Expired) {
-				path, locks := "", released(b.Events[:i], e.Session)
-				if len(locks) > 0 {
-					path = locks[0]
-				}
-				m.LockHistory.add(Event{Kind: Expired, Who: nameOf(e.Session, &b), Path: path, Locks: int32(len(locks))})
+				locks := released(b.Events[:i], e.Session)
+				ended := Event{Kind: Expired, Who: nameOf(e.Session, &b), Locks: int32(len(locks))}
+				m.noteLockEvent(&b, firstRelease(b.Events[:i], e.Session), ended)
 			}
 			if b.Leads && expired <= expiredLines {
 				m.logExpired(&b, i)
 			}
 		case b.Current && e.Elects() && m.LockHistory.room(Elected):
-			won := Event{Kind: Elected, Path: e.Path, Who: nameOf(e.Session, &b)}
+			won := Event{Kind: Elected, Who: nameOf(e.Session, &b)}
 			for j := range b.Events[:i] {
 				if r := &b.Events[j]; r.Kind == state.LockReleased && r.Path == e.Path {
 					won.Before = nameOf(r.Session, &b)
 				}
 			}
-			m.LockHistory.add(won)
+			m.noteLockEvent(&b, e, won)
 		}
+	}
+	if listsChanged {
+		m.LockHistory.HideUnreadable(b.After)
 	}
 	if b.Current {
 		m.Expired.Add(expired)
@@ -85,6 +87,16 @@ func released(events []state.Event, session uint64) (paths []string) {
 		}
 	}
 	return paths
+}
+
+// firstRelease returns the first release of a lock by a session, or nil.
+func firstRelease(events []state.Event, session uint64) *state.Event {
+	for i := range events {
+		if e := &events[i]; e.Kind == state.LockReleased && e.Session == session {
+			return e
+		}
+	}
+	return nil
 }
 
 // nameOf returns the name of a session that lived before or after the batch, or its principal if it has no name.

@@ -111,6 +111,14 @@ func (s *State) standing(c candidate) Standing {
 // Public reports whether everybody may read what is at path, a canonical one.
 func (s *State) Public(path string) bool { return s.Allowed(everybody, path, command.RightRead) }
 
+// PublicEvent reports whether everybody may be told of e; see MayHear.
+func (s *State) PublicEvent(e *Event) bool { return s.MayHear(everybody, e) }
+
+// ChangesLists reports whether e may change who can read entries that exist.
+func (e *Event) ChangesLists() bool {
+	return e.Kind == ACLChanged || strings.HasPrefix(e.Path, aclDir+"/")
+}
+
 // candidate is a lock that may come into a Survey.
 type candidate struct {
 	path     string
