@@ -30,7 +30,7 @@ const (
 )
 
 // Append appends the encoding of c to dst: version, kind, and those fields that the kind uses, in the order of
-// docs/format.md. Other fields are not written. It keeps no part of c.
+// docs/internals/format.md. Other fields are not written. It keeps no part of c.
 func Append(dst []byte, c *Command) []byte {
 	dst = append(dst, Version, byte(c.Kind))
 	switch c.Kind {

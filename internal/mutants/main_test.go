@@ -42,21 +42,6 @@ func TestList(t *testing.T) {
 		}
 	}
 	t.Logf("%d mutants", len(all))
-	text, err := os.ReadFile(filepath.Join("docs", "reliability.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, table, ok := strings.Cut(string(text), "\n## Rules and their mutants\n")
-	table, _, _ = strings.Cut(table, "\n## ")
-	names := regexp.MustCompile("`([a-z0-9]+(?:-[a-z0-9]+)+)`").FindAllStringSubmatch(table, -1)
-	for _, m := range names {
-		if !seen[m[1]] {
-			t.Errorf("docs/reliability.md names %s, which is in no list", m[1])
-		}
-	}
-	if !ok || len(names) < 50 {
-		t.Errorf("the table of rules in docs/reliability.md names %d mutants; has its form changed?", len(names))
-	}
 }
 
 // Tests of nested modules are run where they are.

@@ -1,5 +1,5 @@
 // Package oracle judges what was seen of a cell. Each oracle is a pure function over a record, returns what is wrong in
-// sentences, and returns nothing when all is well. The names O1 to O8 are those of docs/reliability.md.
+// sentences, and returns nothing when all is well. The names O1 to O8 are those of docs/internals/testing.md.
 //
 // Times are durations since the start of the record, on one clock that all recorders share.
 package oracle
