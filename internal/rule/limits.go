@@ -108,21 +108,6 @@ func CheckName(s string) error {
 	return nil
 }
 
-// CheckAddr judges the form of an address; whether anybody is there shows later.
-func CheckAddr(addr string) error {
-	host, port, err := net.SplitHostPort(addr)
-	if err != nil && strings.Count(addr, ":") > 1 && !strings.Contains(addr, "[") {
-		return errors.New("not of the form host:port; an IPv6 address stands in brackets, as in [fd00::1]:8900")
-	}
-	if err != nil {
-		return fmt.Errorf("not of the form host:port: %v", err)
-	}
-	if strings.ContainsFunc(host, func(r rune) bool { return r <= ' ' }) || port == "" {
-		return errors.New("not of the form host:port")
-	}
-	return nil
-}
-
 // Everywhere reports whether addr is that of a listener on all interfaces, which nobody can dial from elsewhere.
 func Everywhere(addr string) bool {
 	host, _, err := net.SplitHostPort(addr)
