@@ -51,10 +51,23 @@ func (s *survey) slowDisks() []Finding {
 	return all
 }
 
+// littleDisks tells of disks that are full, and then of those that are getting short. Among each,
+// the disk with the least room comes first.
 func (s *survey) littleDisks() []Finding {
-	var all []Finding
+	var full, short []*chubby.Status
 	for i := range s.nodes {
-		n := &s.nodes[i]
+		if n := &s.nodes[i]; lacksRoom(n) {
+			full = append(full, n)
+		} else {
+			short = append(short, n)
+		}
+	}
+	byRoom := func(a, b *chubby.Status) int { return cmp.Compare(a.DiskFree, b.DiskFree) }
+	slices.SortStableFunc(full, byRoom)
+	slices.SortStableFunc(short, byRoom)
+
+	var all []Finding
+	for _, n := range append(full, short...) {
 		if lacks := lacksRoom(n); lacks && n == s.leader {
 			continue // refusals has told of it
 		} else if n.Dir != "" && n.DiskFree >= 0 && (n.DiskFree < diskLittle || lacks) {

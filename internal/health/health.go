@@ -71,8 +71,8 @@ const (
 	Witness     Kind = "witness"     // the one of a cell of two nodes does not help, or only one of them has everything
 	Spare       Kind = "voters"      // their number bears no failure, or no more than a smaller one
 	Elections   Kind = "elections"   // the leader changes too often
-	SlowDisk    Kind = "slow disk"   //
 	LittleDisk  Kind = "little disk" //
+	SlowDisk    Kind = "slow disk"   //
 	Certificate Kind = "certificate" // it ends soon
 	Clocks      Kind = "clocks"      // they differ
 	Releases    Kind = "releases"    // they differ, or options do
