@@ -10,6 +10,7 @@ import (
 	"math"
 	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/chubbygo/chubby"
@@ -27,6 +28,10 @@ type call struct {
 	typed   map[string]string // the flags that say which cell, by name
 	name    []string          // words that start this command again
 	unnamed bool              // nobody has said which cell, and the one that is there has another name than the default
+
+	// A call reads each file once, because it may be a pipe. run sets both before any goroutine starts.
+	file        func() (settingsFile, error)
+	credentials func() (chubby.DialOptions, error)
 
 	client  *chubby.Client   // of lock and elect, which ask again
 	signals <-chan os.Signal // those to lock and elect; nil = other commands
@@ -52,7 +57,7 @@ func (c *call) parse(args []string) error {
 		}
 	}
 	if name == "" {
-		if _, _, err := parseFlags(front, args); !errors.Is(err, flag.ErrHelp) {
+		if _, _, err := c.parseFlags(front, args); !errors.Is(err, flag.ErrHelp) {
 			_ = overview(c.stderr) // there is nowhere else to say it
 			return exitError{code: exitUsage}
 		}
@@ -62,7 +67,7 @@ func (c *call) parse(args []string) error {
 	if c.command == nil {
 		return unknown(name)
 	}
-	rest, after, err := parseFlags(c.command.flagSet(c), args)
+	rest, after, err := c.parseFlags(c.command.flagSet(c), args)
 	if errors.Is(err, flag.ErrHelp) {
 		c.command, c.args = find("help"), []string{name}
 		return nil
@@ -124,6 +129,9 @@ func (c *call) input() ([]byte, error) {
 	if isClosed(c.stdin) {
 		return nil, usage("the standard input is closed, so there is nothing to write; to write an empty file, give \"\" as VALUE")
 	}
+	if t, _ := c.target(); t.config == "-" {
+		return nil, usage("the standard input cannot have both the settings and VALUE; put one of them into a file")
+	}
 	data, err := io.ReadAll(io.LimitReader(c.stdin, stdinMax))
 	if err != nil {
 		return nil, usage("the standard input: %v", err)
@@ -137,11 +145,14 @@ func (c *call) run(ctx context.Context) error {
 			c.close[i]()
 		}
 	}()
+	c.file = sync.OnceValues(c.readSettingsFile)
+	c.credentials = sync.OnceValues(c.readCredentials)
 	if !c.command.local {
-		if err := strangeVariables(); err != nil {
+		if err := c.checkMisspelledVariables(); err != nil {
 			return err
 		}
-		c.warnOfSecrets()
+		c.warnOfSettings()
+		_, _ = c.credentials() // now, so that a slow pipe takes none of the cell's time; dial reports the error
 	}
 	if !c.command.local && !c.command.lasts {
 		var cancel func()
@@ -150,6 +161,9 @@ func (c *call) run(ctx context.Context) error {
 	}
 	return c.command.run(ctx, c)
 }
+
+// warn tells of something that was given and does not count. The command goes on.
+func (c *call) warn(format string, args ...any) { c.say(fmt.Errorf(format, args...)) }
 
 // bounded gives a context that ends after --timeout.
 func (c *call) bounded(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -174,7 +188,7 @@ const patient time.Duration = math.MaxInt64
 
 // dialFor tries for as long as is given, which may be longer than the target's own timeout.
 func (c *call) dialFor(ctx context.Context, t target, most time.Duration) (*chubby.Client, error) {
-	o, err := t.options()
+	o, err := c.dialOptions(t)
 	if err != nil {
 		return nil, err
 	}

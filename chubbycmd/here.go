@@ -37,19 +37,17 @@ ChubbyGo's client_config.json is understood. Two machines with the same fingerpr
 			}
 			add("addrs", strings.Join(t.addrs, ","), t.from["addrs"])
 			add("cell", cmp.Or(t.cell, "local"), t.from["cell"])
-			var secretErr error
+			proof, secretErr := c.credentials()
 			if t.secretFile != "" {
 				add("secret-file", t.secretFile, t.from["secret-file"])
-				secret, err := credential.Secret(t.secretFile)
-				if secretErr = err; err == nil {
-					add("fingerprint", credential.Fingerprint(secret), t.secretFile)
+				if secretErr == nil {
+					add("fingerprint", credential.Fingerprint(proof.Secret), t.secretFile)
 				}
 			}
 			if t.cert != "" {
 				add("cert", t.cert, t.from["cert"])
 				add("key", t.key, t.from["key"])
 				add("ca", t.ca, t.from["ca"])
-				_, secretErr = credential.TLS(t.cert, t.key, t.ca)
 			}
 			if t.insecure {
 				add("insecure", "true", t.from["insecure"])
@@ -64,7 +62,7 @@ ChubbyGo's client_config.json is understood. Two machines with the same fingerpr
 				}
 			})
 			if secretErr != nil {
-				return usage("%v", secretErr)
+				return secretErr
 			}
 			return err
 		},

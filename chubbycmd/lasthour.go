@@ -37,7 +37,7 @@ func (c *call) lastHour(ctx context.Context, answers []chubby.Probed) string {
 	if err != nil || len(addrs) == 0 {
 		return ""
 	}
-	o, err := t.options()
+	o, err := c.dialOptions(t)
 	if err != nil {
 		return ""
 	}

@@ -22,7 +22,7 @@ func (c *call) survey(ctx context.Context) ([]chubby.Probed, error) {
 	if err != nil {
 		return nil, err
 	}
-	o, err := t.options()
+	o, err := c.dialOptions(t)
 	if err != nil {
 		return nil, err
 	}

@@ -157,7 +157,7 @@ func TestRefusals(t *testing.T) {
 // Who has misspelt a variable means another cell than the one that would answer.
 func TestStrangeVariables(t *testing.T) {
 	for name, says := range map[string]string{
-		"CHUBBY_ADDRESS": "is it CHUBBY_ADDRS?", "CHUBBY_SECRET": "CHUBBY_SECRET_FILE", "CHUBBY_ELSE": "no such setting",
+		"CHUBBY_ADDRESS": "is it CHUBBY_ADDRS?", "CHUBBY_SECRET": "CHUBBY_SECRET_FILE",
 	} {
 		bare(t)
 		t.Setenv(name, "x")
@@ -168,7 +168,7 @@ func TestStrangeVariables(t *testing.T) {
 		}
 	}
 	bare(t)
-	for _, name := range []string{"CHUBBY_SEQUENCER", "CHUBBY_EVENT", "CHUBBY_JOIN_ONLY", "CHUBBY_SERVICE_HOST"} {
+	for _, name := range []string{"CHUBBY_SEQUENCER", "CHUBBY_EVENT", "CHUBBY_JOIN_ONLY", "CHUBBY_SERVICE_HOST", "CHUBBY_ELSE"} {
 		t.Setenv(name, "x") // of others who run chubby, and of nodes
 	}
 	settingsShown(t)

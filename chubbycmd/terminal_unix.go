@@ -14,6 +14,15 @@ func terminal(f *os.File) bool {
 	return err == nil
 }
 
+// terminalSize returns the size of a terminal, or zeros.
+func terminalSize(f *os.File) (columns, rows int) {
+	size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
+	if err != nil {
+		return 0, 0
+	}
+	return int(size.Col), int(size.Row)
+}
+
 // isClosed tells whether an input or output was closed when this process began. Go has then opened the null device in its place, to
 // read and to write; shells and systemd open it for one of them.
 func isClosed(stream any) bool {

@@ -12,5 +12,14 @@ func terminal(f *os.File) bool {
 	return windows.GetConsoleMode(windows.Handle(f.Fd()), &mode) == nil
 }
 
+// terminalSize returns the size of a console's window, or zeros.
+func terminalSize(f *os.File) (columns, rows int) {
+	var info windows.ConsoleScreenBufferInfo
+	if windows.GetConsoleScreenBufferInfo(windows.Handle(f.Fd()), &info) != nil {
+		return 0, 0
+	}
+	return int(info.Window.Right-info.Window.Left) + 1, int(info.Window.Bottom-info.Window.Top) + 1
+}
+
 // isClosed is false: who reads from or writes to a handle that is closed gets an error.
 func isClosed(any) bool { return false }

@@ -31,7 +31,7 @@ type trusted struct {
 var authorities sync.Map
 
 // newAuthority reads a file into a pool, by which AuthorityOf knows it.
-func newAuthority(file string) (*x509.CertPool, error) {
+func newAuthority(file string, warn func(error)) (*x509.CertPool, error) {
 	text, err := readPEM(file)
 	if err != nil {
 		return nil, err
@@ -39,6 +39,9 @@ func newAuthority(file string) (*x509.CertPool, error) {
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(text) {
 		return nil, fmt.Errorf("%s: there is no certificate in PEM in it", file)
+	}
+	if skipped := checkBundle(file, text); skipped != nil {
+		warn(skipped)
 	}
 	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() {
 		return pool, nil // a pipe, as of a shell's <(command), gives its text once, and may have who asks again wait for ever
@@ -61,7 +64,7 @@ func AuthorityOf(pool *x509.CertPool) *Authority {
 }
 
 // Now gives the certificates that the file has now. While it cannot be read, or is not written to its end, those that it had last
-// stay, and the first who asks gets the reason too.
+// stay, and the first who asks gets the reason too. The first who gets a new text also gets its ErrSkipped.
 func (a *Authority) Now() (*x509.CertPool, error) {
 	last := a.last.Load()
 	text, err := readPEM(a.file)
@@ -71,6 +74,8 @@ func (a *Authority) Now() (*x509.CertPool, error) {
 			err = fmt.Errorf("%s: it is empty, or ends in the middle of a certificate", a.file)
 		} else {
 			a.last.Store(&trusted{text, pool}) // whoever read it earlier and comes later is put right by the next
+			a.troubled.Store(false)
+			return pool, checkBundle(a.file, text)
 		}
 	}
 	if err == nil {

@@ -23,7 +23,7 @@ func TestAuthorityReadAnew(t *testing.T) {
 		}
 	}
 	save(old)
-	pool, err := newAuthority(file)
+	pool, err := newAuthority(file, noWarning(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +90,7 @@ func TestAuthorityForgotten(t *testing.T) {
 		return n
 	}
 	for range 10 {
-		if _, err := newAuthority(file); err != nil {
+		if _, err := newAuthority(file, noWarning(t)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -117,7 +117,7 @@ func TestAuthorityInPipe(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.Close()
-	pool, err := newAuthority(file)
+	pool, err := newAuthority(file, noWarning(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,7 +18,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/jsonfile"
+	"github.com/chubbygo/chubby/internal/environ"
 )
 
 const (
@@ -54,14 +54,19 @@ func Fingerprint(secret []byte) string {
 
 // TLS makes a configuration of files in PEM. What is renewed under the same name is taken from the next connection on, the authority
 // by those who look for it with AuthorityOf; if a certificate and its key do not fit each other then, the ones before stay.
-func TLS(cert, key, ca string) (*tls.Config, error) {
-	pool, err := newAuthority(ca)
+//
+// Before it returns, TLS calls warn with ErrSkipped if a certificate in the files does not count.
+func TLS(cert, key, ca string, warn func(error)) (*tls.Config, error) {
+	pool, err := newAuthority(ca, warn)
 	if err != nil {
 		return nil, err
 	}
 	p := &pair{cert: cert, key: key}
 	if _, err := p.load(); err != nil {
 		return nil, err
+	}
+	if skipped := p.last.Load().skipped; skipped != nil {
+		warn(skipped)
 	}
 	return &tls.Config{
 		RootCAs: pool, ClientCAs: pool,
@@ -79,6 +84,7 @@ type pair struct {
 type loaded struct {
 	changed [2]time.Time // of both files
 	cert    *tls.Certificate
+	skipped error // what checkBundle says about the chain
 }
 
 // load gives the certificate as the files have it now.
@@ -104,7 +110,7 @@ func (p *pair) load() (*tls.Certificate, error) {
 	c, err := tls.X509KeyPair(cert, key)
 	switch err = cmp.Or(certErr, keyErr, err); {
 	case err == nil:
-		p.last.Store(&loaded{changed, &c})
+		p.last.Store(&loaded{changed, &c, checkBundle(p.cert, cert)})
 		return &c, nil
 	case last != nil: // one of the two is not written yet
 		return last.cert, nil
@@ -112,17 +118,12 @@ func (p *pair) load() (*tls.Certificate, error) {
 	return nil, fmt.Errorf("%s, %s: %w", p.cert, p.key, err)
 }
 
-// readPEM reads a file of text. Where editors and shells put a byte-order mark the first certificate of a list would be overlooked in
-// silence, and in UTF-16 each of them.
-func readPEM(file string) ([]byte, error) {
-	b, err := read(file)
-	text, _ := jsonfile.Decode(b)
-	return text, err
-}
-
 func read(file string) ([]byte, error) {
 	f, err := os.Open(file)
 	if err != nil {
+		if cause := environ.CheckLiteral(file); cause != nil {
+			err = fmt.Errorf("%w; %w", err, cause)
+		}
 		return nil, err
 	}
 	defer f.Close()

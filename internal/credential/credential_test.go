@@ -84,7 +84,7 @@ func TestTLSFilesAsSaved(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		conf, err := TLS(files[0], files[1], files[2])
+		conf, err := TLS(files[0], files[1], files[2], noWarning(t))
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue

@@ -20,6 +20,9 @@ import (
 type Var struct {
 	Name string                  // with the prefix
 	Set  func(text string) error // takes the trimmed text, which is not empty; its error says what to write instead
+
+	// Literal lets a text with ${NAME} through to Set. The caller then judges it with CheckLiteral.
+	Literal bool
 }
 
 // ErrUnknown means that a variable begins like a setting and is none.
@@ -39,6 +42,7 @@ func Read(env []string, prefix string, vars []Var, others ...string) error {
 			continue
 		}
 		text = strings.TrimSpace(text)
+		_, unfilled := Value(text)
 		i := slices.IndexFunc(vars, func(v Var) bool { return v.Name == name })
 		switch {
 		case i < 0:
@@ -48,8 +52,8 @@ func Read(env []string, prefix string, vars []Var, others ...string) error {
 			}
 			bad(name, why)
 		case text == "":
-		case unexpanded.MatchString(text):
-			bad(name, fmt.Errorf("%q still has a variable in it; Kubernetes fills in only those that stand earlier in the list, as $(NAME), and systemd none in its files", text))
+		case unfilled != nil && !vars[i].Literal:
+			bad(name, unfilled)
 		default:
 			if err := vars[i].Set(text); err != nil {
 				bad(name, err)
@@ -141,9 +145,9 @@ func unquoted(s string) error {
 func Bool(to *bool) func(string) error {
 	return func(s string) error {
 		switch strings.ToLower(s) {
-		case "true", "yes", "on", "1":
+		case "true", "t", "yes", "on", "1":
 			*to = true
-		case "false", "no", "off", "0":
+		case "false", "f", "no", "off", "0":
 			*to = false
 		default:
 			return fmt.Errorf("%q: use true or false", s)
@@ -152,10 +156,10 @@ func Bool(to *bool) func(string) error {
 	}
 }
 
-// Duration takes "5m" and "1.5s".
+// Duration takes "5m", "1.5s" and "2d".
 func Duration(to *time.Duration) func(string) error {
 	return func(s string) error {
-		d, err := time.ParseDuration(s)
+		d, err := ParseDuration(s)
 		if err != nil {
 			return fmt.Errorf("%q: use a time with its unit, as 200ms, 12s or 5m", s)
 		}

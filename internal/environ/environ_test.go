@@ -25,9 +25,9 @@ type settings struct {
 
 func (s *settings) vars() []Var {
 	return []Var{
-		{"X_NAME", Text(&s.name)}, {"X_ON", Bool(&s.on)}, {"X_WAIT", Duration(&s.wait)}, {"X_COUNT", Number(&s.count)}, {"X_BYTES", Number(&s.bytes)},
-		{"X_LIST", List(&s.list)}, {"X_ADDRS", Addrs(&s.addrs)}, {"X_COLOR", Word(&s.color, map[string]int{"red": 1, "blue": 2})},
-		{"X_PLACE", Place(&s.place)}, {"X_SOME", Count(&s.some)},
+		{Name: "X_NAME", Set: Text(&s.name)}, {Name: "X_ON", Set: Bool(&s.on)}, {Name: "X_WAIT", Set: Duration(&s.wait)}, {Name: "X_COUNT", Set: Number(&s.count)}, {Name: "X_BYTES", Set: Number(&s.bytes)},
+		{Name: "X_LIST", Set: List(&s.list)}, {Name: "X_ADDRS", Set: Addrs(&s.addrs)}, {Name: "X_COLOR", Set: Word(&s.color, map[string]int{"red": 1, "blue": 2})},
+		{Name: "X_PLACE", Set: Place(&s.place)}, {Name: "X_SOME", Set: Count(&s.some)},
 	}
 }
 

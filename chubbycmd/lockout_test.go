@@ -1,0 +1,38 @@
+package chubbycmd
+
+import "testing"
+
+// No command leaves a cell in which nobody can change the lists.
+func TestAdministratorStays(t *testing.T) {
+	useCell(t)
+	runScript(t, []scriptLine{
+		{"acl --turn-on", 0, ""},
+		{"acl /acl/ops --add alice", 0, ""},
+		{"rm /acl/admins", 1, "chubby rm -r /acl"},
+		{"rm -r acl/admins", 1, "administrators"},
+		{"rm /ls/local/acl/admins", 1, "administrators"},
+		{"set /acl/admins ''", 1, "keep your own name on it: client"},
+		{"set /acl/admins '# client'", 1, "administrators"},
+		{"set /acl/admins alice", 1, "administrators"}, // without certificates there is no alice
+		{"acl /ls/local --change ops", 1, "add yourself"},
+		{"acl -r / --change ops", 1, "add yourself"},
+		{"acl /ls/local/acl/admins --remove client", 1, "another administrator"},
+		{"set /acl/admins alice,client", 0, ""},
+
+		// An administrator who may not read the lists any more is told the way back.
+		{"rm /acl/everybody", 0, ""},
+		{"acl /acl/everybody --add *", 5, "chubby acl -r /acl --read admins"},
+		{"acl -r /acl --read admins", 0, ""},
+		{"acl /acl/everybody --add *", 0, ""},
+
+		// A caller who can put the list back may take it away.
+		{"acl -r /acl --read everybody --write everybody", 0, ""},
+		{"set /acl/admins alice", 0, ""},
+		{"rm /acl/admins", 0, ""},
+		{"acl /acl/admins --add client", 0, ""},
+
+		// The program that runs the node may be given the cell.
+		{"acl -r /acl --write admins", 0, ""},
+		{"set /acl/admins local", 0, ""},
+	})
+}

@@ -1,0 +1,185 @@
+package chubbycmd
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+)
+
+// pipeWith returns the name of a pipe that has a short text in it, as a shell's <(command) does.
+func pipeWith(t *testing.T, text string) string {
+	t.Helper()
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { r.Close() })
+	name := fmt.Sprintf("/dev/fd/%d", r.Fd())
+	if _, err := os.Stat(name); err != nil {
+		t.Skip("pipes have no names here")
+	}
+	if _, err := io.WriteString(w, text); errors.Join(err, w.Close()) != nil {
+		t.Fatal(err)
+	}
+	return name
+}
+
+func TestRestoreTakesPipes(t *testing.T) {
+	useCell(t)
+	runScript(t, []scriptLine{{"set /config 1", 0, ""}})
+	_, backup, _ := typed(t, "", "backup", "-")
+	for _, from := range []string{"-", pipeWith(t, backup)} {
+		dir := filepath.Join(t.TempDir(), "a")
+		if code, _, errs := typed(t, backup, "restore", from, "--dir", dir, "--id", "a"); code != 0 {
+			t.Fatalf("restore %s: %d, %s", from, code, errs)
+		}
+		node, err := chubby.Open(chubby.Options{ID: "a", Dir: dir})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if e, err := node.Get(t.Context(), "/config"); err != nil || string(e.Data) != "1" {
+			t.Errorf("restore %s: %q, %v", from, e.Data, err)
+		}
+		node.Close()
+	}
+	dir := filepath.Join(t.TempDir(), "a")
+	code, _, errs := typed(t, backup[:len(backup)-1], "restore", "-", "--dir", dir, "--id", "a")
+	if _, err := os.Stat(dir); code != exitNo || err == nil {
+		t.Errorf("a backup that is cut off: %d, %s, directory: %v", code, errs, err)
+	}
+}
+
+func TestSettingsComeFromPipes(t *testing.T) {
+	addr := useCell(t)
+	t.Setenv("CHUBBY_ADDRS", "")
+	for _, name := range []string{"addrs", "client_address"} {
+		text := fmt.Sprintf(`{%q: [%q]}`, name, addr)
+		for _, from := range []string{"-", pipeWith(t, text)} {
+			if code, out, errs := typed(t, text, "config", "--config", from); code != 0 || !strings.Contains(out, addr) {
+				t.Errorf("%s from %s: %d, %s%s", text, from, code, out, errs)
+			}
+		}
+		runScript(t, []scriptLine{{"set /a 1 --addrs " + addr + " --config " + pipeWith(t, text), 0, ""}})
+	}
+	if code, _, errs := typed(t, "{}", "set", "/a", "-", "--config", "-", "--addrs", addr); code != exitUsage {
+		t.Errorf("settings and VALUE from one input: %d, %s", code, errs)
+	}
+	t.Chdir(t.TempDir())
+	write(t, "secret", strings.Repeat("x", 32))
+	wantSetting(t, settingsShown(t, "--config", pipeWith(t, `{"secret_file": "secret"}`), "--cell", "x"), "cell", "x", "--cell")
+	runScript(t, []scriptLine{{"config --secret-file " + pipeWith(t, strings.Repeat("x", 32)), 0, "fingerprint"}})
+}
+
+// --timeout is for the cell. A reader may take much longer, and a cell that is away may not.
+func TestListWaitsForItsReader(t *testing.T) {
+	bare(t)
+	synctest.Test(t, func(t *testing.T) {
+		cell := chubbytest.NewCell(t, 1)
+		const files = 12 // three parts
+		for i := range files {
+			if _, err := cell.Leader().Set(t.Context(), fmt.Sprintf("/big/%02d", i), make([]byte, 200_000)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		client := cell.Dial()
+		c := &call{command: lsCommand(), file: func() (settingsFile, error) { return settingsFile{}, nil }}
+		n := 0
+		for e, err := range c.listInTime(t.Context(), client, "/big", chubby.ListOptions{Contents: true}) {
+			if err != nil || e.Path != fmt.Sprintf("/big/%02d", n) {
+				t.Fatalf("entry %d: %s, %v", n, e.Path, err)
+			}
+			n++
+			time.Sleep(defaultTimeout)
+		}
+		if n != files {
+			t.Errorf("%d files, want %d", n, files)
+		}
+
+		cell.CutClients(0)
+		start := time.Now()
+		var last error
+		for _, last = range c.listInTime(t.Context(), client, "/big", chubby.ListOptions{}) {
+		}
+		if took := time.Since(start); last == nil || took > defaultTimeout {
+			t.Errorf("without a cell: %v after %v", last, took)
+		}
+	})
+}
+
+// ls names the files that it may not read, and watch leaves them out.
+func TestFilesThatMayNotBeRead(t *testing.T) {
+	useCell(t)
+	runScript(t, []scriptLine{
+		{"acl --turn-on", 0, ""},
+		{"acl /acl/ops --add alice", 0, ""},
+		{"set /config/keys/a 1", 0, ""},
+		{"set /config/password s", 0, ""},
+		{"set /config/web/workers 8", 0, ""},
+		{"acl /config/password --read ops", 0, ""},
+		{"acl /config/keys --read ops", 0, ""},
+		{"ls --contents /config", 0, "you may not read /config/password"},
+		{"ls --json /config", 0, `"/config/password","size":0,"generation":0,"instance":0,"revision":0,"denied":true}`},
+		{"ls -l /config", 0, "?  password"},
+	})
+	from, to := io.Pipe()
+	ctx, stop := context.WithCancel(t.Context())
+	over := make(chan struct{})
+	go func() {
+		defer close(over)
+		defer to.Close()
+		c := &call{stdin: strings.NewReader(""), stdout: to, stderr: to}
+		c.do(ctx, []string{"watch", "-r", "/config"})
+	}()
+	defer func() {
+		stop()
+		from.Close()
+		<-over
+	}()
+	lines := bufio.NewReader(from)
+	for _, want := range []string{"  /config\n", "  /config/web\n", "  /config/web/workers  8\n"} {
+		if line, err := lines.ReadString('\n'); !strings.HasSuffix(line, want) {
+			t.Fatalf("%q, %v, want %q", line, err, want)
+		}
+	}
+}
+
+// Of several conditions of one kind each must hold.
+func TestRepeatedConditionsAllCount(t *testing.T) {
+	client, err := chubby.Dial(t.Context(), chubby.DialOptions{Addrs: []string{useCell(t)}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	first, err := client.Lock(t.Context(), "/first")
+	if err != nil {
+		t.Fatal(err)
+	}
+	second, err := client.Lock(t.Context(), "/second")
+	if err != nil {
+		t.Fatal(err)
+	}
+	both := fmt.Sprintf(" --if-holds %s --if-holds %s", first.Sequencer(), second.Sequencer())
+	runScript(t, []scriptLine{{"set /a 1" + both, 0, ""}})
+	if err := first.Unlock(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	runScript(t, []scriptLine{
+		{"set /a 2" + both, 1, ""},
+		{"set /b 2 --ttl 30d" + both, 1, ""},
+		{"rm /a" + both, 1, ""},
+		{"set /c 1 --if-generation 1 --if-generation 0", 1, ""},
+		{"get /a", 0, "1"},
+		{"set /b 2 --ttl 30d --json", 0, `"ttl":"720h"`},
+	})
+}

@@ -1,0 +1,33 @@
+package chubbycmd
+
+import (
+	"strings"
+	"testing"
+)
+
+// scriptLine is a command, with the code that it ends with and a part of what it says.
+type scriptLine struct {
+	args string
+	code int
+	says string // "" = anything
+}
+
+func runScript(t *testing.T, lines []scriptLine) {
+	t.Helper()
+	for _, l := range lines {
+		code, out, errs := typed(t, "", words(t, l.args)...)
+		if code != l.code || !strings.Contains(out+errs, l.says) {
+			t.Errorf("chubby %s: %d, want %d with %q\n%s%s", l.args, code, l.code, l.says, out, errs)
+		}
+	}
+}
+
+// useCell lets all commands ask a new cell of one, with patience for a busy machine.
+func useCell(t *testing.T) (addr string) {
+	t.Helper()
+	bare(t)
+	addr = cell(t)
+	t.Setenv("CHUBBY_ADDRS", addr)
+	t.Setenv("CHUBBY_TIMEOUT", "1m")
+	return addr
+}

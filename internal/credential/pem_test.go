@@ -1,0 +1,84 @@
+package credential
+
+import (
+	"bytes"
+	"crypto/x509"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func noWarning(t *testing.T) func(error) {
+	return func(err error) { t.Errorf("warning: %v", err) }
+}
+
+func poolOf(texts ...[]byte) *x509.CertPool {
+	pool := x509.NewCertPool()
+	pool.AppendCertsFromPEM(bytes.Join(texts, nil))
+	return pool
+}
+
+// Each certificate of a bundle counts, or is named in a warning: at the start, and when the file
+// is renewed.
+func TestNoCertificateOfABundleIsOverlooked(t *testing.T) {
+	first, _ := certificate(t, "first")
+	middle, key := certificate(t, "middle")
+	last, _ := certificate(t, "last")
+	text := string(middle)
+	for _, c := range []struct {
+		name, middle string
+		counts       bool
+		warning      string
+	}{
+		{"plain", text, true, ""},
+		{"byte-order mark", "\ufeff" + text, true, ""},
+		{"UTF-16", "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00", true, ""},
+		{"no last line end", strings.TrimSpace(text), true, ""},
+		{"indented", "  " + strings.ReplaceAll(text, "\n", "\n  "), true, ""},
+		{"CR", strings.ReplaceAll(text, "\n", "\r"), true, ""},
+		{"with a key and a title", string(key) + "subject=middle\n" + text, true, ""},
+		{"commented out", "#" + text, false, ""},
+		{"cut off", text[:100] + "\n", false, "certificate 2 is left out: its text is damaged"},
+		{"a line is missing", text[:28] + text[28+65:], false, "certificate 2 is left out: x509"},
+		{"trusted", strings.ReplaceAll(text, "CERTIFICATE", "TRUSTED CERTIFICATE"), false, "openssl x509"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			file := filepath.Join(t.TempDir(), "ca.pem")
+			save := func(text string) {
+				if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}
+			check := func(when string, got *x509.CertPool, warning error) {
+				want := poolOf(first, last)
+				if c.counts {
+					want = poolOf(first, middle, last)
+				}
+				if !got.Equal(want) {
+					t.Errorf("%s: other certificates than wanted", when)
+				}
+				named := errors.Is(warning, ErrSkipped) && strings.Contains(warning.Error(), c.warning)
+				if c.warning == "" && warning != nil || c.warning != "" && !named {
+					t.Errorf("%s: warning %v, want %q", when, warning, c.warning)
+				}
+			}
+			save(string(first))
+			before, err := newAuthority(file, noWarning(t))
+			if err != nil {
+				t.Fatal(err)
+			}
+			save(string(first) + c.middle + string(last))
+			renewed, warning := AuthorityOf(before).Now()
+			check("renewed", renewed, warning)
+
+			warning = nil
+			pool, err := newAuthority(file, func(err error) { warning = err })
+			if err != nil {
+				t.Fatal(err)
+			}
+			check("at the start", pool, warning)
+		})
+	}
+}

@@ -1,0 +1,73 @@
+package environ
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestCheckLiteral(t *testing.T) {
+	for text, want := range map[string]string{
+		"":                        "",
+		"/var/lib/my orders":      "",
+		"/tmp/Test#01":            "",
+		`C:\Users\RUNNER~1\data`:  "",
+		`\\host\c$\data`:          "",
+		"/home/o'neil/data":       "",
+		"data  # on the SSD":      "comment",
+		"data\t; on the SSD":      "comment",
+		`"/data"`:                 "quotes",
+		`'/data'/orders`:          "quotes",
+		"“orders”":                "quotes",
+		"$STATE_DIRECTORY/orders": "$STATE_DIRECTORY",
+		"/data/${POD}":            "Kubernetes",
+		"~/chubby":                "~",
+		"/srv/~/chubby":           "~",
+	} {
+		err := CheckLiteral(text)
+		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v, want %q", text, err, want)
+		}
+	}
+}
+
+func TestNearMiss(t *testing.T) {
+	names := []string{"ADDRS", "CELL", "SECRET_FILE", "KEY", "CA", "PEERS", "TIMEOUT"}
+	for typed, want := range map[string]string{
+		"ADDR": "ADDRS", "ADDRESS": "ADDRS", "addrs": "ADDRS", "CEL": "CELL", "CLEL": "CELL",
+		"SECRETFILE": "SECRET_FILE", "TIME_OUT": "TIMEOUT", "ca": "CA",
+		"BACKUP_DIR": "", "CMD": "", "CLI": "", "CAT": "", "SHELL": "", "USERS": "", "JOB": "", "": "",
+	} {
+		if got := NearMiss(typed, names); got != want {
+			t.Errorf("%q: %q, want %q", typed, got, want)
+		}
+	}
+}
+
+func TestParseDuration(t *testing.T) {
+	for text, want := range map[string]time.Duration{
+		"90s": 90 * time.Second, "30d": 720 * time.Hour, "1.5d": 36 * time.Hour, "1d12h": 36 * time.Hour,
+		"-1d1h": -25 * time.Hour, "0d": 0,
+	} {
+		if got, err := ParseDuration(text); got != want || err != nil {
+			t.Errorf("%q: %v, %v, want %v", text, got, err, want)
+		}
+	}
+	for _, text := range []string{"d", "1d1", "1d1d", "1d-1h", "1h1d", "200000d", "106751d24h", "99999999999999999999d"} {
+		if got, err := ParseDuration(text); err == nil {
+			t.Errorf("%q: %v, want an error", text, got)
+		}
+	}
+}
+
+// Every text that package time takes means the same here.
+func FuzzParseDuration(f *testing.F) {
+	f.Add("1d12h")
+	f.Add("1h30m")
+	f.Fuzz(func(t *testing.T, text string) {
+		got, err := ParseDuration(text)
+		if want, stdErr := time.ParseDuration(text); stdErr == nil && (got != want || err != nil) {
+			t.Errorf("%q: %v, %v, want %v", text, got, err, want)
+		}
+	})
+}
