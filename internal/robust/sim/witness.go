@@ -60,6 +60,21 @@ func (r *register) mend() {
 	r.slow, r.bad = 5*time.Millisecond, 0
 }
 
+// spoil makes answers take up to slow, and bad of a hundred calls fail.
+func (r *register) spoil(slow time.Duration, bad int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.slow, r.bad = slow, bad
+}
+
+// replace changes the value behind the nodes' backs, as an operator can.
+func (r *register) replace(value []byte) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mu.value = value
+	r.mu.writes++
+}
+
 func (r *register) draw() (wait time.Duration, f fate) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

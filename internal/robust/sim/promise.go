@@ -1,0 +1,223 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/chubbygo/chubby"
+)
+
+// promise is a way in which the library says that members may go.
+type promise struct {
+	name string
+	// aboutNewcomer: the promise is made by a node that has just started, about the other nodes.
+	aboutNewcomer bool
+	// await returns how many members may go, in the moment in which the library says so. It returns 0
+	// if the library does not say so in time.
+	await func(f *fleet, newcomer *process) int
+}
+
+// promiseWait is how long the operator waits for a promise. No promise need ever be made: whether the
+// cell becomes whole is the question of heal.
+const promiseWait = 20 * time.Second
+
+var mayFail = regexp.MustCompile(`(one|\d+) may fail$`)
+
+var promises = []promise{
+	{"WaitReady", true, func(_ *fleet, newcomer *process) int {
+		select {
+		case <-newcomer.ready:
+			return 1
+		case <-time.After(promiseWait):
+			return 0
+		}
+	}},
+	{"Status.Ready", true, func(_ *fleet, newcomer *process) int {
+		if until(promiseWait, func() bool { return newcomer.node.Status().Ready }) {
+			return 1
+		}
+		return 0
+	}},
+	{"Tolerated", false, func(f *fleet, _ *process) (n int) {
+		poll(promiseWait, 20*time.Millisecond, func() bool {
+			n = f.leaderStatus().Tolerated
+			return n > 0
+		})
+		return n
+	}},
+	verdictPromise,
+}
+
+var verdictPromise = promise{"the verdict", false, func(f *fleet, _ *process) (n int) {
+	poll(promiseWait, 50*time.Millisecond, func() bool {
+		if m := mayFail.FindStringSubmatch(f.verdict().Summary); m != nil {
+			n, _ = strconv.Atoi(m[1]) // "one" gives 0
+			n = max(n, 1)
+		}
+		return n > 0
+	})
+	return n
+}}
+
+// bringUp starts a replica and waits until it is ready. Sometimes a promise is cashed on the way.
+func (f *fleet) bringUp(r *replica) {
+	if !oneIn(f.rng, 3) {
+		f.startAll([]*replica{r})
+		f.awaitReady(r)
+		return
+	}
+	resume := f.holdWeather()
+	p := pick(f.rng, promises...)
+	if p.aboutNewcomer && !f.readyMeansOneMayGo(r) {
+		p = f.promiseOfTheCell()
+	}
+	f.startAll([]*replica{r})
+	f.cash(p, r)
+	resume()
+	f.awaitReady(r)
+}
+
+// mayCash sometimes cashes a promise that the cell leader or the verdict makes.
+func (f *fleet) mayCash() {
+	if oneIn(f.rng, 2) {
+		resume := f.holdWeather()
+		f.cash(f.promiseOfTheCell(), nil)
+		resume()
+	}
+}
+
+func (f *fleet) promiseOfTheCell() promise {
+	return pick(f.rng, slices.DeleteFunc(slices.Clone(promises), func(p promise) bool { return p.aboutNewcomer })...)
+}
+
+// readyMeansOneMayGo reports whether the cell is built to bear a failure, and lacks only r.
+func (f *fleet) readyMeansOneMayGo(r *replica) bool {
+	voters, witnesses := 0, 0
+	for _, other := range f.replicas() {
+		if other != r && (!other.available(0) || other.version.crashAfter > 0) {
+			return false
+		}
+		if !other.spare.Load() {
+			voters++
+		}
+		if !other.spare.Load() && other.version.witness && !other.readOnly.Load() {
+			witnesses++
+		}
+	}
+	return !r.spare.Load() && (voters > 2 || witnesses == 2)
+}
+
+// cash waits for a promise, and kills members in the moment in which it is made. The cell must go on
+// without them, with all its contents. Then they start again. The weather must be calm.
+func (f *fleet) cash(p promise, newcomer *replica) {
+	candidates := f.replicas()
+	var speaker *process
+	if p.aboutNewcomer {
+		speaker, candidates = newcomer.process.Load(), without(candidates, newcomer)
+	} else {
+		f.awaitBadMoment()
+	}
+	allowed := p.await(f, speaker)
+	if allowed == 0 {
+		f.count("promise not made")
+		return
+	}
+	victims := f.chooseVictims(candidates, 1+f.rng.IntN(allowed))
+	f.note("CASH: by %s %d may go", p.name, allowed)
+	f.count("cashed " + p.name)
+	if oneIn(f.rng, 4) {
+		for _, survivor := range f.processes() {
+			survivor.link.hang.Store(true)
+		}
+	}
+	f.stopAll(victims, pick(f.rng, killed, powerCut))
+	if err := f.goesOn(); err != nil {
+		f.fatal("by %s %d may go, %v went, and the cell does not go on: %v", p.name, allowed, victims, err)
+	}
+	f.startAll(victims)
+	f.awaitReady(victims...)
+}
+
+// awaitBadMoment lets the cell leader learn of the last failure, as it must before it can count.
+// Then it often waits for a change of members, since promises are hardest to keep just after one.
+func (f *fleet) awaitBadMoment() {
+	time.Sleep(time.Until(f.lastLoss.Add(6 * f.slowestHeartbeat())))
+	membership := func() string {
+		s := f.leaderStatus()
+		text := fmt.Sprint(s.Witness.Votes, s.Witness.Holders)
+		for _, m := range s.Members {
+			text += fmt.Sprint(m.ID, m.Voter)
+		}
+		return text
+	}
+	for range f.rng.IntN(3) {
+		before := membership()
+		poll(3*time.Second, 20*time.Millisecond, func() bool { return membership() != before })
+	}
+	f.sleep(pick(f.rng, time.Millisecond, 100*time.Millisecond))
+}
+
+// chooseVictims returns up to n running replicas. Voters come first, and often the cell leader.
+func (f *fleet) chooseVictims(candidates []*replica, n int) []*replica {
+	rank := make(map[string]int)
+	leaderFirst := !oneIn(f.rng, 3)
+	for _, m := range f.leaderStatus().Members {
+		if m.Voter {
+			rank[m.ID]--
+		}
+		if m.Leader && leaderFirst {
+			rank[m.ID]--
+		}
+	}
+	list := slices.DeleteFunc(shuffled(f.rng, candidates), func(r *replica) bool { return r.process.Load() == nil })
+	slices.SortStableFunc(list, func(a, b *replica) int { return rank[a.id] - rank[b.id] })
+	return list[:min(n, len(list))]
+}
+
+// goesOn returns nil if some node takes a write soon, and has all earlier ones. Soon is less than the
+// 10 s in which a holder's lease would run out.
+func (f *fleet) goesOn() error {
+	soon, cancel := context.WithTimeout(context.Background(), 40*f.slowestHeartbeat())
+	defer cancel()
+	err := chubby.ErrNoLeader
+	for ; soon.Err() == nil; pause(soon, 50*time.Millisecond) {
+		for _, p := range f.processes() {
+			if !p.node.Status().Ready && !p.wasReady() {
+				continue
+			}
+			call, done := context.WithTimeout(soon, time.Second)
+			err = f.ledger.write(call, p)
+			done()
+			if err == nil {
+				return f.audit(p)
+			}
+		}
+	}
+	return err
+}
+
+func (f *fleet) audit(p *process) error {
+	ctx, cancel := context.WithTimeout(context.Background(), healTime)
+	defer cancel()
+	return f.ledger.audit(ctx, p)
+}
+
+func (f *fleet) slowestHeartbeat() (d time.Duration) {
+	for _, r := range f.replicas() {
+		d = max(d, r.version.heartbeat)
+	}
+	return d
+}
+
+// awaitReady waits until each of the replicas has passed its startup probe.
+func (f *fleet) awaitReady(list ...*replica) {
+	for _, r := range list {
+		if !f.await(func() bool { return r.available(0) }) {
+			f.fatal("%s is not ready after %v", r, healTime)
+		}
+	}
+}
