@@ -1,0 +1,46 @@
+package chubbytest
+
+import (
+	"slices"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/memnet"
+)
+
+// The name by which nodes with Expect find each other, like a headless Service of Kubernetes.
+const (
+	replicasName = "replicas"
+	replicasAddr = replicasName + ":1"
+)
+
+// makeReplica turns o into the options of a replica without a disk, and adds s to the name.
+func (c *Cell) makeReplica(s *seat, o *chubby.Options) {
+	o.Peers = nil
+	o.Join = []string{replicasAddr}
+	o.Network = memnet.Named{Host: c.net.Host(s.id)}
+	o.Hooks.Disk = nil
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s.replica = true
+	c.publishReplicas(s)
+}
+
+// publishReplicas lets the name stand for the replicas that run, and for starting if that is not
+// nil. The caller holds mu.
+func (c *Cell) publishReplicas(starting *seat) {
+	var hosts []string
+	for _, s := range c.mu.seats {
+		if s.replica && (s.up || s == starting) {
+			hosts = append(hosts, s.id)
+		}
+	}
+	c.net.Name(replicasName, hosts...)
+}
+
+// hasReplicas reports whether nodes of the cell have Expect.
+func (c *Cell) hasReplicas() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.ContainsFunc(c.mu.seats, func(s *seat) bool { return s.replica })
+}

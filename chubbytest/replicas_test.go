@@ -1,0 +1,47 @@
+package chubbytest_test
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+)
+
+// A cell with Expect keeps its contents through a rolling restart, and loses them with its majority.
+func TestReplicasWithoutDisks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		cell := chubbytest.NewCell(t, 3, func(o *chubby.Options) { o.Expect = 3 })
+		if _, err := cell.Dial().Set(ctx, "/a", []byte("x")); err != nil {
+			t.Fatal(err)
+		}
+		for i := range 3 {
+			cell.Restart(i)
+			if err := cell.Node(i).WaitReady(ctx); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if _, err := cell.Node(0).Get(ctx, "/a"); err != nil {
+			t.Fatalf("after a rolling restart: %v", err)
+		}
+		epoch := cell.Leader().Status().Epoch
+
+		cell.Crash(0)
+		cell.Crash(1)
+		cell.Restart(0)
+		cell.Restart(1)
+		<-cell.Node(2).Done()
+		if err := cell.Node(2).Err(); !errors.Is(err, chubby.ErrNoQuorum) {
+			t.Fatalf("the survivor ended with %v, want ErrNoQuorum", err)
+		}
+		cell.Restart(2)
+		if _, err := cell.Node(2).Get(ctx, "/a"); !errors.Is(err, chubby.ErrNotFound) {
+			t.Errorf("after most nodes died: %v, want ErrNotFound", err)
+		}
+		if next := cell.Leader().Status().Epoch; next <= epoch {
+			t.Errorf("epoch %d follows %d", next, epoch)
+		}
+	})
+}
