@@ -122,6 +122,12 @@ type visitor struct {
 // inCell runs f in a bubble, on a member and a way to visit it.
 func inCell(t *testing.T, f func(t *testing.T, a *alone, visit func() *visitor)) {
 	t.Helper()
+	inCellWithClients(t, level.Release, f)
+}
+
+// inCellWithClients is inCell for visitors of the given feature level.
+func inCellWithClients(t *testing.T, clientLevel uint32, f func(t *testing.T, a *alone, visit func() *visitor)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		log := slog.New(slog.DiscardHandler)
 		a := &alone{Group: life.New(log, func() {})}
@@ -140,7 +146,7 @@ func inCell(t *testing.T, f func(t *testing.T, a *alone, visit func() *visitor))
 		}
 		defer server.Close()
 		server.SetCell([16]byte{1})
-		client, err := transport.New(transport.Config{Network: net.Host("client"), Level: level.Release, Logger: log})
+		client, err := transport.New(transport.Config{Network: net.Host("client"), Level: clientLevel, Logger: log})
 		if err != nil {
 			t.Fatal(err)
 		}

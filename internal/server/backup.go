@@ -41,6 +41,12 @@ func (s *backupSource) first(ctx context.Context) (part []byte, more bool, err e
 	if err != nil {
 		return nil, false, err
 	}
+	// The command checks a backup before it keeps it, so a form that it cannot read is no backup.
+	root, err = root.AtLevel(s.conn.level)
+	if err != nil {
+		return nil, false, fmt.Errorf("%w: this client has an older release, and could not read the backup: %w; upgrade the client",
+			fault.ErrConflict, err)
+	}
 	r, w := io.Pipe()
 	if !node.Spawn(func() { _ = w.CloseWithError(epoch.Write(node.Life(), w, root)) }) {
 		return nil, false, node.StopCause()
