@@ -162,3 +162,24 @@ func TestLockerRun(t *testing.T) {
 		must(t, run(1, false, nil))
 	})
 }
+
+// A job panics, and its scheduler recovers. The run has failed, so it does not count.
+func TestLockerRunPanics(t *testing.T) {
+	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
+		jobs, err := recipes.NewLocker[*chubby.Lock](cell.Leader().Client, "/jobs", time.Hour)
+		must(t, err)
+		func() {
+			defer func() {
+				if got := recover(); got != "no rows" {
+					t.Errorf("recovered %v", got)
+				}
+			}()
+			_, _ = jobs.Run(t.Context(), "report", func(context.Context) error { panic("no rows") })
+		}()
+		for _, want := range []bool{true, false} {
+			if ran, err := jobs.Run(t.Context(), "report", func(context.Context) error { return nil }); ran != want || err != nil {
+				t.Errorf("ran %v, %v; want %v", ran, err, want)
+			}
+		}
+	})
+}
