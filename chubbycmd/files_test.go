@@ -69,6 +69,8 @@ func TestFiles(t *testing.T) {
 		{args: "get /paid/2", code: 1, errs: "not found"},
 		{args: "set / x", code: 2, errs: "root"},
 		{args: "rm /a", code: 1, errs: "chubby rm -r /a"},
+		{args: "rm -r /a/", code: 2, errs: "as if a name were empty"}, // rm -r "/a/$job", and $job is empty
+		{args: "ls /a/", out: anything},
 		{args: "rm -r /a"},
 		{args: "stat /a", code: 1, errs: "not found"},
 		{args: "leader /a", code: 1, errs: "chubby elect /a -- PROGRAM"},

@@ -25,6 +25,7 @@ type Queue struct {
 	to        slog.Handler
 	debug     atomic.Bool  // the handler takes lines below INFO
 	debugAsks atomic.Int64 // UnixNano from which on it may be asked again
+	stopped   atomic.Bool  // the handler is not called any more
 
 	mu struct {
 		sync.Mutex
@@ -58,6 +59,9 @@ func newQueue(log *slog.Logger) (*Queue, *slog.Logger) {
 
 // ask asks the handler whether it takes lines below INFO.
 func (q *Queue) ask() {
+	if q.stopped.Load() {
+		return
+	}
 	q.debug.Store(q.to.Enabled(context.Background(), slog.LevelDebug))
 	q.debugAsks.Store(time.Now().Add(levelEvery).UnixNano())
 }
@@ -76,6 +80,14 @@ func (q *Queue) Flush(d time.Duration) {
 	case <-idle:
 	case <-t.C:
 	}
+}
+
+// Stop waits up to d for all lines to be written, and drops those that are left or come later. Then it
+// waits up to d again for a call of the handler that has begun.
+func (q *Queue) Stop(d time.Duration) {
+	q.Flush(d)
+	q.stopped.Store(true)
+	q.Flush(d)
 }
 
 // put adds a line, unless the queue is full. Without a line it only has the handler asked for its level.
@@ -110,11 +122,14 @@ func (q *Queue) write(idle chan struct{}) {
 		}
 		q.mu.Unlock()
 		for _, l := range lines {
+			if q.stopped.Load() {
+				break
+			}
 			if to := l.to(); to.Enabled(l.ctx, l.record.Level) {
 				_ = to.Handle(l.ctx, l.record) // as log/slog does
 			}
 		}
-		if dropped > 0 {
+		if dropped > 0 && !q.stopped.Load() {
 			slog.New(q.to).Warn("the logger was too slow, and lines were dropped", "lines", dropped)
 		}
 	}
