@@ -68,6 +68,7 @@ func (p *peer) acked(term, index, entryTerm uint64, success bool) bool {
 		return false
 	}
 	g.match = max(g.match, index)
+	p.rememberCommitted()
 	if entryTerm == term && index > g.own {
 		g.own = index
 		return true
@@ -172,6 +173,9 @@ func (t *Transport) NotifyCommit(commit uint64) {
 	t.mu.Unlock()
 	for _, p := range peers {
 		p.links[wire.Append].poke()
+		p.mu.Lock()
+		p.rememberCommitted()
+		p.mu.Unlock()
 	}
 }
 

@@ -31,3 +31,54 @@ func TestForgot(t *testing.T) {
 		}
 	}
 }
+
+// raftInTerm is a raft of which only the term is known.
+type raftInTerm struct {
+	raftView
+	term uint64
+}
+
+func (r *raftInTerm) CurrentTerm() uint64 { return r.term }
+
+// Beyond its term a leader counts on those acknowledged entries that were committed in that term.
+func TestCommittedEntriesAreOwedInLaterTerms(t *testing.T) {
+	p, r := &peer{t: new(Transport)}, &raftInTerm{term: 3}
+	var view raftView = r
+	p.t.view.Store(&view)
+	p.sends(&raft.AppendEntriesRequest{Term: 3})
+	p.t.commit.Store(7)
+	p.acked(3, 9, 3, true)
+	r.term = 4
+	p.t.commit.Store(20) // other entries, of the leader of term 4
+	p.acked(3, 10, 3, true)
+	if got := p.owes(5); got != 7 {
+		t.Errorf("the peer owes entries up to %d, want 7", got)
+	}
+}
+
+func TestContradicts(t *testing.T) {
+	const index, term = 10, 3 // the end of the snapshot
+	for _, c := range []struct {
+		name           string
+		prev, prevTerm uint64
+		terms          []uint64
+		want           bool
+	}{
+		{"from the beginning", 0, 0, []uint64{1, 2}, false},
+		{"ends before the snapshot", 7, 2, []uint64{2, 3}, false},
+		{"passes the snapshot", 8, 3, []uint64{3, 3, 4}, false},
+		{"follows the snapshot", 10, 3, []uint64{4}, false},
+		{"begins behind the snapshot", 11, 4, nil, false},
+		{"a later term too early", 7, 3, []uint64{4}, true},
+		{"an earlier term at the end", 9, 2, []uint64{2, 4}, true},
+		{"follows another entry", 10, 4, nil, true},
+	} {
+		req := &raft.AppendEntriesRequest{PrevLogEntry: c.prev, PrevLogTerm: c.prevTerm}
+		for i, term := range c.terms {
+			req.Entries = append(req.Entries, &raft.Log{Index: c.prev + 1 + uint64(i), Term: term})
+		}
+		if got := contradicts(req, index, term); got != c.want {
+			t.Errorf("%s: %v", c.name, got)
+		}
+	}
+}
