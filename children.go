@@ -69,7 +69,7 @@ func (c *Client) Children(ctx context.Context, dir string, o ListOptions) iter.S
 			more = a.More
 		}
 		if err != nil {
-			yield(Entry{}, &Error{Op: "children", Path: dir, Err: err})
+			yield(Entry{}, callError(ctx, "children", dir, err))
 		}
 	}
 }
@@ -91,7 +91,7 @@ func (c *Client) ListContents(ctx context.Context, dir string) ([]Entry, error) 
 		err = fmt.Errorf("%w: more than %d children, or more than 1 MiB with their contents; use Children with ListOptions.Contents", ErrTooLarge, contentsMost)
 	}
 	if err != nil {
-		return nil, &Error{Op: "list contents", Path: dir, Err: err}
+		return nil, callError(ctx, "list contents", dir, err)
 	}
 	list := make([]Entry, len(a.Entries))
 	for i := range a.Entries {

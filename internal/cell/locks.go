@@ -16,7 +16,7 @@ const (
 
 // Locks answers a question about locks from a state. A list leaves out what principal may not read.
 func Locks(root *state.State, principal string, c *wire.LocksCall) (*wire.LocksAnswer, error) {
-	a := &wire.LocksAnswer{Revision: root.Revision()}
+	a := &wire.LocksAnswer{Revision: root.Revision(), Epoch: root.Epoch()}
 	add := func(path string) int {
 		l := wire.LockAt{Path: path, State: lockState(root, path)}
 		l.Ahead = root.Ahead(path, c.Session, c.Seq)

@@ -402,6 +402,7 @@ func (r *Cell) Query(ctx context.Context, q wire.Query) (a wire.Answer, err erro
 	payload := wire.AppendQuery(nil, &q)
 	err = r.try(ctx, nil, r.opts.MaxRetries, func(m *memberConn, _ bool) verdict {
 		a, err = ask(ctx, m, wire.KindQuery, payload, wire.CallTime, wire.ParseAnswer)
+		a.Epoch = m.attached.Epoch
 		return readVerdict(err).patientIf(q.Kind == wire.QueryGrant)
 	})
 	return a, err
@@ -422,6 +423,7 @@ func (r *Cell) Peek(ctx context.Context, q wire.Query, seen uint64) (a wire.Answ
 		}
 		// The member took its age after this was sent, so it is older now by no more than has passed since.
 		a, age = p.Answer, p.Age+r.clock.Boot()-sent
+		a.Epoch = m.attached.Epoch
 		return verdict{done: true}
 	})
 	return a, age, err

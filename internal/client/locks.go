@@ -18,6 +18,7 @@ func (r *Cell) Locks(ctx context.Context, c *wire.LocksCall) (*wire.LocksAnswer,
 		m := r.newer(home)
 		var err error
 		a, err = ask(ctx, m, wire.KindLocks, payload, wire.CallTime, wire.ParseLocksAnswer)
+		a.Epoch = m.attached.Epoch
 		older = errors.Is(answerIn(err), transport.ErrNoHandler)
 		return m.newerVerdict(err)
 	})
@@ -43,5 +44,5 @@ func (r *Cell) oldLock(ctx context.Context, path string) (*wire.LocksAnswer, err
 	for i := range l.Held {
 		l.Held[i].AtLeast = true
 	}
-	return &wire.LocksAnswer{Revision: a.Revision, Locks: []wire.LockAt{l}}, nil
+	return &wire.LocksAnswer{Revision: a.Revision, Epoch: a.Epoch, Locks: []wire.LockAt{l}}, nil
 }

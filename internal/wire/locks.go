@@ -20,6 +20,7 @@ type LocksAnswer struct {
 	Revision uint64
 	Locks    []LockAt
 	Next     string // there may be more behind this path; "" = no
+	Epoch    uint64 // as in Answer
 }
 
 // LockAt says how the lock at Path stands, and more of it than an Answer.

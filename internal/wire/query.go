@@ -61,6 +61,10 @@ type Answer struct {
 	Right    command.Right // Code Permission: what is not granted
 	Seal     []byte        // QueryHandle: of the handle's text
 
+	// Epoch is that of the state that was asked. It does not travel: a dialled client knows it from
+	// its connection.
+	Epoch uint64
+
 	// Owners tells that entries say which session they belong to. Clients below feature level 2 cannot read that.
 	Owners bool
 	// TTLs tells that entries say which TTL they have. Clients below feature level 4 cannot read that.

@@ -1,0 +1,104 @@
+package chubby_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+)
+
+// A leader that steps down lets the waiting candidate lead, and leads again after it.
+func TestStepDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		node := chubbytest.NewCell(t, 1).Node(0)
+		var tokens []chubby.Sequencer
+		err := node.RunLeader(ctx, "/e", nil, func(_ context.Context, l *chubby.Leadership) error {
+			tokens = append(tokens, l.Sequencer())
+			if len(tokens) > 1 {
+				return nil
+			}
+			go node.RunLeader(ctx, "/e", nil, func(_ context.Context, l *chubby.Leadership) error {
+				tokens = append(tokens, l.Sequencer())
+				return nil
+			})
+			for waiters := 0; waiters == 0; {
+				info, err := node.LockInfo(ctx, "/e")
+				if err != nil {
+					return err
+				}
+				waiters = info.Waiters
+			}
+			return fmt.Errorf("%w: no database", chubby.ErrStepDown)
+		})
+		if err != nil || len(tokens) != 3 || tokens[0].Generation >= tokens[1].Generation || tokens[1].Generation >= tokens[2].Generation {
+			t.Errorf("RunLeader returned %v after the leaders %v; want nil after three", err, tokens)
+		}
+	})
+}
+
+// Only the end of its own context makes RunLeader return context.Canceled.
+func TestRunLeaderIsCanceledOnlyByItsCaller(t *testing.T) {
+	own := errors.New("the program's own")
+	for _, tc := range []struct {
+		name     string
+		fn       func(ctx context.Context, l *chubby.Leadership, cancel func()) error
+		want     error
+		canceled bool
+	}{
+		{"resign", func(ctx context.Context, l *chubby.Leadership, _ func()) error {
+			return errors.Join(l.Resign(ctx), ctx.Err())
+		}, chubby.ErrNotHeld, false},
+		{"close the session", func(ctx context.Context, l *chubby.Leadership, _ func()) error {
+			return errors.Join(l.Session().Close(ctx), ctx.Err())
+		}, chubby.ErrClosed, false},
+		{"another context", func(context.Context, *chubby.Leadership, func()) error {
+			return errors.Join(own, context.Canceled)
+		}, own, false},
+		{"step down during the shutdown", func(_ context.Context, _ *chubby.Leadership, cancel func()) error {
+			cancel()
+			return chubby.ErrStepDown
+		}, context.Canceled, true},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				node := chubbytest.NewCell(t, 1).Node(0)
+				err := node.RunLeader(ctx, "/e", nil, func(ctx context.Context, l *chubby.Leadership) error {
+					return tc.fn(ctx, l, cancel)
+				})
+				if !errors.Is(err, tc.want) || errors.Is(err, context.Canceled) != tc.canceled {
+					t.Errorf("got %v; want %v, and canceled: %v", err, tc.want, tc.canceled)
+				}
+			})
+		})
+	}
+}
+
+// Members and dialled clients see the sequencer that the leader has.
+func TestLeaderInfoHasTheSequencer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		cell := chubbytest.NewCell(t, 3)
+		l, err := cell.Node(0).Campaign(ctx, "/e", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, c := range []*chubby.Client{cell.Node(1).Client, cell.Dial()} {
+			if info, err := c.Leader(ctx, "/e"); err != nil || info.Sequencer != l.Sequencer() {
+				t.Errorf("Leader has %v, %v; want %v", info.Sequencer, err, l.Sequencer())
+			}
+			for info, err := range c.ObserveLeader(ctx, "/e") {
+				if err != nil || info.Sequencer != l.Sequencer() {
+					t.Errorf("ObserveLeader has %v, %v; want %v", info.Sequencer, err, l.Sequencer())
+				}
+				break
+			}
+		}
+	})
+}
