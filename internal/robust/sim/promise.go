@@ -25,7 +25,7 @@ type promise struct {
 // cell becomes whole is the question of heal.
 const promiseWait = 20 * time.Second
 
-var mayFail = regexp.MustCompile(`(one|\d+) may fail$`)
+var mayFail = regexp.MustCompile(`, (one|\d+) may fail$`)
 
 var promises = []promise{
 	{"WaitReady", true, func(_ *fleet, newcomer *process) int {
