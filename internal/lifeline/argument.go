@@ -1,0 +1,57 @@
+package lifeline
+
+// This file argues that a member has a Proof only if the holder's process has ended. Without a
+// proof the lease decides, so losing a lifeline, a name or a proof only costs time.
+//
+// # Assumptions
+//
+//   - A process that has ended stays ended: nobody restores a checkpoint of it, or runs a copy of
+//     its machine.
+//   - No code calls shutdown(2) on a descriptor that it does not own.
+//   - Machines on the way may close, reset and forge what they like, but do not sign with the key.
+//     With TLS or a secret they cannot learn it.
+//
+// # Only the holder's kernel can end the stream
+//
+// Both ends give their kernel a random key (TCP_MD5SIG, RFC 2385). From then on the member's kernel
+// drops every segment without the signature, FIN and RST included. The signature covers addresses,
+// ports and sequence numbers.
+//
+//  1. The key is in force. Each end first deletes a key that is not there, which a kernel that
+//     signs answers with ENOENT; gVisor accepts the option and ignores it. The socket is plain TCP.
+//     The key is set for every address, because getpeername may differ from the address on the
+//     wire, and a key that matches nothing checks nothing.
+//  2. The other end of the connection is the holder's socket. The member sends its nonce after it
+//     has set the key, so the echo has passed the kernel's check. A proxy has no key, and NAT
+//     changes what is signed: through neither does the echo arrive.
+//  3. Nothing unsigned is left. A FIN that came before the key may wait out of order, and would be
+//     accepted later. So the member wants an empty, open socket when it has set the key. It looks
+//     again after the echo, for a segment that another processor was just handling the first time.
+//  4. The end of the stream is a FIN. A read also returns 0 after a reset or a time-out whose error
+//     another call has taken. Only a FIN leaves the socket in CLOSE_WAIT.
+//
+// # The holder's kernel sends that FIN only when the process has ended
+//
+// Without shutdown(2), the kernel sends a FIN when the last reference to the socket is gone. Before
+// it sends the echo, the holder maps the socket into its memory. The mapping is a reference that no
+// close(2) removes, such as that of a stale os.File's finalizer. It goes in two ways:
+//
+//   - The address space ends, by the end of the process or by exec. No thread of the program runs
+//     after that.
+//   - Socket.Reset removes it. Before that the holder has written a goodbye, or else has taken the
+//     key off, and has set SO_LINGER to 0, so that the kernel sends a reset and no FIN. Each of the
+//     three prevents a proof. All of them need the descriptor. So Reset leaves the mapping in place
+//     if the descriptor is not the socket's any more.
+//
+// Nothing else closes the holder's socket: the transport does not own it, it goes through no relay
+// and no Network of the user's, and the holder sends no TLS alert.
+//
+// # The sessions are those of the process
+//
+// The holder names a session after the cell has opened it for this process, and only to a member of
+// the same epoch. The cell never uses an ID twice, so a name that is stale names nothing. A session
+// cannot move to another process. A client could name what it does not own, even before it exists,
+// so the cell leader ends only sessions of the principal that the connection has proved.
+//
+// A proof stays true. So it may come late or twice, and the cell leader needs no confirm round
+// after it. It need not wait for KeepAlives either: their answers go to a process that has ended.

@@ -1,0 +1,261 @@
+package lifeline
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// These tests take the steps of argument.go one by one, with the real kernel. What needs root, such as
+// forged segments, is in bench/crash.
+
+const holderVariable = "LIFELINE_TEST_HOLDER"
+
+func TestMain(m *testing.M) {
+	if addr := os.Getenv(holderVariable); addr != "" {
+		runHolderProcess(addr)
+	}
+	os.Exit(m.Run())
+}
+
+// runHolderProcess names sessions 7 and 9, says so, and ends as its input tells it.
+func runHolderProcess(addr string) {
+	h := startHolder(context.Background(), addr)
+	h.Add(7, 1)
+	h.Add(8, 1)
+	h.Remove(8)
+	h.Add(9, 1)
+	for _, trouble := h.Status(); trouble != nil; _, trouble = h.Status() {
+		time.Sleep(time.Millisecond)
+	}
+	fmt.Println("covered")
+	switch how, _ := bufio.NewReader(os.Stdin).ReadString('\n'); how {
+	case "panic\n":
+		panic("as the test asks")
+	case "exec\n":
+		_ = syscall.Exec("/proc/self/exe", []string{"test", "-test.run=^$"}, nil)
+	}
+	os.Exit(0)
+}
+
+func TestEndOfProcessIsProved(t *testing.T) {
+	for _, c := range []struct{ how, listen, dial string }{
+		{"kill", "127.0.0.1:0", "127.0.0.1"},
+		{"panic", "[::1]:0", "::1"},
+		{"exit", "127.0.0.1:0", "127.0.0.1"},
+		{"exec", "127.0.0.1:0", "127.0.0.1"},
+	} {
+		t.Run(c.how, func(t *testing.T) {
+			t.Parallel()
+			connect(t) // or skip
+			l := listen(t, c.listen)
+			_, port, _ := net.SplitHostPort(l.Addr().String())
+			proofs := make(chan Proof, 1)
+			go watchUntilProof(l, proofs)
+
+			holder := exec.Command(os.Args[0])
+			holder.Env = append(os.Environ(), holderVariable+"="+net.JoinHostPort(c.dial, port))
+			in, out := must[io.WriteCloser](t)(holder.StdinPipe()), must[io.ReadCloser](t)(holder.StdoutPipe())
+			must[any](t)(nil, holder.Start())
+			defer func() { _, _ = holder.Process.Kill(), holder.Wait() }()
+			must[string](t)(bufio.NewReader(out).ReadString('\n'))
+			if len(proofs) > 0 {
+				t.Fatal("a proof while the holder lives")
+			}
+			if c.how == "kill" {
+				_ = holder.Process.Kill()
+			} else {
+				fmt.Fprintln(in, c.how)
+			}
+			select {
+			case p := <-proofs:
+				if !slices.Equal(p.Sessions, []uint64{7, 9}) {
+					t.Errorf("the proof names %v, want 7 and 9", p.Sessions)
+				}
+			case <-time.After(patience):
+				t.Error("no proof")
+			}
+		})
+	}
+}
+
+func watchUntilProof(l net.Listener, proofs chan<- Proof) {
+	for {
+		c, err := l.Accept()
+		if err != nil {
+			return
+		}
+		s, err := KernelSocket(c)
+		if err != nil {
+			return
+		}
+		if p, err := new(Watcher).Watch(Conn{Stream: c, Socket: s}, "holder"); err == nil {
+			proofs <- p
+			return
+		}
+	}
+}
+
+// wantNoProof fails if the member, with what it has received, takes the holder for dead. On loopback a
+// FIN arrives before the call returns that causes it.
+func wantNoProof(t *testing.T, member Conn) {
+	t.Helper()
+	_ = member.Stream.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
+	if _, err := readUntilFIN(member); err == nil {
+		t.Error("a holder that lives is taken for dead")
+	}
+}
+
+// stealDescriptor closes the holder's descriptor as other code would, and reuses its number.
+func stealDescriptor(t *testing.T, holder Conn, by int) {
+	t.Helper()
+	must[any](t)(nil, holder.Socket.(*kernelSocket).control(func(fd int) error { return unix.Dup3(by, fd, unix.O_CLOEXEC) }))
+}
+
+func TestDescriptorClosedByOtherCode(t *testing.T) {
+	// With a socket in its place, the goodbye and SO_LINGER both seem to work.
+	other, _ := connect(t)
+	holder, member := arm(t)
+	must[any](t)(nil, other.Socket.(*kernelSocket).control(func(fd int) error {
+		stealDescriptor(t, holder, fd)
+		return nil
+	}))
+	wantNoProof(t, member)
+	hangUp(holder, true)
+	wantNoProof(t, member)
+}
+
+// finSocket is a socket on which SO_LINGER has no effect.
+type finSocket struct{ *kernelSocket }
+
+func (s finSocket) Reset() {
+	_ = s.conn.Close()
+	_ = unix.Munmap(s.mapping)
+	s.mapping = nil
+}
+
+type unwritable struct{ net.Conn }
+
+func (unwritable) Write([]byte) (int, error) { return 0, os.ErrDeadlineExceeded }
+
+// Each of goodbye, key off and SO_LINGER must prevent the proof without the other two.
+func TestHangUp(t *testing.T) {
+	t.Run("goodbye", func(t *testing.T) {
+		holder, member := arm(t)
+		hangUp(Conn{holder.Stream, finSocket{holder.Socket.(*kernelSocket)}}, true)
+		wantNoProof(t, member)
+	})
+	t.Run("key off", func(t *testing.T) {
+		holder, member := arm(t)
+		hangUp(Conn{unwritable{holder.Stream}, finSocket{holder.Socket.(*kernelSocket)}}, true)
+		wantNoProof(t, member)
+	})
+	t.Run("reset", func(t *testing.T) {
+		holder, member := arm(t)
+		holder.Socket.Reset()
+		wantNoProof(t, member)
+		if holder.Socket.(*kernelSocket).mapping != nil {
+			t.Error("the socket stays mapped")
+		}
+	})
+	t.Run("none of them", func(t *testing.T) { // the cases above would see a proof
+		holder, member := arm(t)
+		finSocket{holder.Socket.(*kernelSocket)}.Reset()
+		if _, err := readUntilFIN(member); err != nil {
+			t.Errorf("a signed FIN is no proof: %v", err)
+		}
+	})
+}
+
+// An unsigned segment from before the key waits in the socket, as a FIN that came out of order would.
+func TestSegmentFromBeforeTheKey(t *testing.T) {
+	holder, member := connect(t)
+	must[int](t)(holder.Stream.Write(make([]byte, keyBytes+1+1)))
+	if _, err := armAsMember(member); !errors.Is(err, errNotIdle) {
+		t.Errorf("arming with a segment in the socket: %v", err)
+	}
+}
+
+func TestKernelThatIgnoresKeys(t *testing.T) {
+	holder, _ := connect(t)
+	ignore := func(int, int, int, *unix.TCPMD5Sig) error { return nil }
+	if _, err := newKernelSocket(holder.Stream, ignore); !errors.Is(err, ErrUnsupported) {
+		t.Errorf("a kernel that accepts every key and keeps none: %v", err)
+	}
+}
+
+// A key that matches no address lets the proxy's segments in, and then its FIN.
+func TestProxyInBetween(t *testing.T) {
+	t.Parallel()
+	holder, front := connect(t)
+	back, member := connect(t)
+	go func() { _, _ = io.Copy(back.Stream, front.Stream) }()
+	go func() { _, _ = io.Copy(front.Stream, back.Stream) }()
+	held := make(chan error)
+	go func() {
+		err := armAsHolder(holder, false)
+		if err == nil {
+			_ = back.Stream.Close()
+		}
+		hangUp(holder, err == nil)
+		held <- err
+	}()
+	var w Watcher
+	if _, err := w.Watch(member, "job"); err == nil {
+		t.Error("the end of a proxy's connection is a proof")
+	}
+	if err := <-held; !errors.Is(err, ErrUnsigned) {
+		t.Errorf("the holder says: %v", err)
+	}
+}
+
+// A listener on all addresses has IPv6 sockets, also for holders that speak IPv4.
+func TestKeyOfBothFamilies(t *testing.T) {
+	fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		t.Skip(err)
+	}
+	file := os.NewFile(uintptr(fd), "listener")
+	defer file.Close()
+	loopback := &unix.SockaddrInet6{Addr: [16]byte(net.IPv4(127, 0, 0, 1))}
+	if err := errors.Join(unix.Bind(fd, loopback), unix.Listen(fd, 1)); err != nil {
+		t.Skip(err)
+	}
+	l := must[net.Listener](t)(net.FileListener(file))
+	defer l.Close()
+	holder := kernelConn(t, must[net.Conn](t)(net.Dial("tcp4", l.Addr().String())))
+	member := kernelConn(t, must[net.Conn](t)(l.Accept()))
+	must[any](t)(nil, member.Socket.Sign([]byte("key")))
+	_ = holder.Stream.Close() // an unsigned FIN
+	wantNoProof(t, member)
+}
+
+func TestEndOfStreamWithoutFIN(t *testing.T) {
+	_, member := arm(t)
+	must[any](t)(nil, member.Stream.(*net.TCPConn).CloseRead())
+	wantNoProof(t, member)
+}
+
+func TestKeepAliveIsOn(t *testing.T) {
+	l := listen(t, "127.0.0.1:0")
+	c := kernelConn(t, must[net.Conn](t)((&net.Dialer{KeepAlive: -1}).Dial("tcp", l.Addr().String())))
+	_ = c.Socket.(*kernelSocket).control(func(fd int) error {
+		on := must[int](t)(unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE))
+		idle := must[int](t)(unix.GetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE))
+		if on == 0 || idle > 5 {
+			t.Errorf("SO_KEEPALIVE %d, TCP_KEEPIDLE %d", on, idle)
+		}
+		return nil
+	})
+}

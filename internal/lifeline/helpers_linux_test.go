@@ -1,0 +1,89 @@
+package lifeline
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"testing"
+	"time"
+)
+
+// patience bounds waits for what must come. No test depends on how long it takes.
+const patience = time.Minute
+
+func must[T any](t testing.TB) func(T, error) T {
+	return func(v T, err error) T {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return v
+	}
+}
+
+func listen(t testing.TB, addr string) net.Listener {
+	t.Helper()
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		t.Skipf("cannot listen at %s: %v", addr, err)
+	}
+	t.Cleanup(func() { _ = l.Close() })
+	return l
+}
+
+// kernelConn skips the test on a kernel that does not sign.
+func kernelConn(t testing.TB, c net.Conn) Conn {
+	t.Helper()
+	t.Cleanup(func() { _ = c.Close() })
+	s, err := KernelSocket(c)
+	if errors.Is(err, ErrUnsupported) {
+		t.Skip(err)
+	}
+	return Conn{Stream: c, Socket: must[Socket](t)(s, err)}
+}
+
+// connect returns both ends of a connection on loopback.
+func connect(t testing.TB) (holder, member Conn) {
+	t.Helper()
+	l := listen(t, "127.0.0.1:0")
+	holder = kernelConn(t, must[net.Conn](t)(net.Dial("tcp", l.Addr().String())))
+	return holder, kernelConn(t, must[net.Conn](t)(l.Accept()))
+}
+
+// arm arms a connection. An attempt that a starved test process lets time out says nothing.
+func arm(t testing.TB) (holder, member Conn) {
+	t.Helper()
+	for deadline := time.Now().Add(patience); ; {
+		holder, member = connect(t)
+		done := make(chan error)
+		go func() { done <- armAsHolder(holder, false) }()
+		_, err := armAsMember(member)
+		err = errors.Join(err, <-done)
+		t.Cleanup(holder.Socket.Reset)
+		if err == nil {
+			return holder, member
+		}
+		if time.Now().After(deadline) {
+			t.Fatal(err)
+		}
+	}
+}
+
+// startHolder runs a Holder whose only member is at addr.
+func startHolder(ctx context.Context, addr string) *Holder {
+	h := NewHolder(Config{
+		Members: func(context.Context) []Member { return []Member{{ID: "m", Server: "m.1", Epoch: 1}} },
+		Dial: func(context.Context, Member) (Conn, error) {
+			c, err := net.Dial("tcp", addr)
+			if err != nil {
+				return Conn{}, err
+			}
+			s, err := KernelSocket(c)
+			return Conn{Stream: c, Socket: s}, err
+		},
+		Logger: slog.New(slog.DiscardHandler),
+	})
+	go h.Run(ctx)
+	return h
+}

@@ -1,0 +1,275 @@
+package lifeline
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// pipeSocket plays the kernel for one end of a net.Pipe.
+type pipeSocket struct {
+	net.Conn
+	busyAt *atomic.Int32 // Idle says no when this has counted down to 0; nil = never
+}
+
+func (pipeSocket) Sign([]byte) error { return nil }
+func (pipeSocket) Unsign()           {}
+func (s pipeSocket) Idle() bool      { return s.busyAt == nil || s.busyAt.Add(-1) != 0 }
+func (pipeSocket) Pin() error        { return nil }
+func (pipeSocket) Finished() bool    { return true }
+func (s pipeSocket) Reset()          { _ = s.Close() }
+
+// fakeCell is members on pipes, with a Holder that runs.
+type fakeCell struct {
+	*Holder
+	watcher Watcher
+	stop    func()
+	log     bytes.Buffer
+
+	mu      sync.Mutex
+	members []Member
+	refuse  map[string]error    // what dialling a member returns
+	dials   map[string]int      // by member
+	ends    map[string]net.Conn // the holder's end of the last lifeline to a member
+	proofs  []Proof
+}
+
+func newFakeCell(t *testing.T, refuse map[string]error, ids ...string) *fakeCell {
+	c := &fakeCell{refuse: refuse, dials: make(map[string]int), ends: make(map[string]net.Conn)}
+	c.setMembers(1, ids...)
+	c.Holder = NewHolder(Config{Members: c.list, Dial: c.dial, Logger: slog.New(slog.NewTextHandler(&c.log, nil))})
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() { c.Run(ctx) })
+	c.stop = func() {
+		cancel()
+		wg.Wait()
+		synctest.Wait()
+	}
+	t.Cleanup(c.stop)
+	synctest.Wait()
+	return c
+}
+
+func (c *fakeCell) setMembers(epoch uint64, ids ...string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.members = nil
+	for _, id := range ids {
+		c.members = append(c.members, Member{ID: id, Server: id + ".1", Epoch: epoch})
+	}
+}
+
+func (c *fakeCell) list(context.Context) []Member {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.members
+}
+
+func (c *fakeCell) dial(_ context.Context, m Member) (Conn, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.dials[m.ID]++
+	if err := c.refuse[m.ID]; err != nil {
+		return Conn{}, err
+	}
+	near, far := net.Pipe()
+	c.ends[m.ID] = near
+	go func() {
+		if p, err := c.watcher.Watch(Conn{far, pipeSocket{Conn: far}}, "holder"); err == nil {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.proofs = append(c.proofs, p)
+		}
+	}()
+	return Conn{near, pipeSocket{Conn: near}}, nil
+}
+
+// namesAt ends the lifeline to a member without a goodbye, and returns what the member then proves.
+func (c *fakeCell) namesAt(t *testing.T, id string) []uint64 {
+	t.Helper()
+	synctest.Wait()
+	before := len(c.proofs)
+	_ = c.ends[id].Close()
+	synctest.Wait()
+	if len(c.proofs) != before+1 {
+		t.Fatalf("%d proofs at %s", len(c.proofs)-before, id)
+	}
+	return c.proofs[before].Sessions
+}
+
+func TestHolderKeepsTwoLifelines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCell(t, nil, "a", "b", "c", "d")
+		c.Add(1, 1)
+		c.Add(2, 1)
+		c.Add(3, 1)
+		synctest.Wait()
+		c.Remove(2)
+		for range 5 { // each lifeline that breaks is replaced, and the next one knows all sessions
+			time.Sleep(time.Minute)
+			members, trouble := c.Status()
+			if armed, _ := c.watcher.Status(); len(members) != 2 || armed != 2 || trouble != nil {
+				t.Fatalf("lifelines to %v, %d armed, trouble: %v", members, armed, trouble)
+			}
+			if got := c.namesAt(t, members[0]); !slices.Equal(got, []uint64{1, 3}) {
+				t.Fatalf("named: %v", got)
+			}
+		}
+		c.stop()
+		if armed, _ := c.watcher.Status(); len(c.proofs) != 5 || armed != 0 {
+			t.Errorf("after the goodbye: %d proofs more, %d armed", len(c.proofs)-5, armed)
+		}
+	})
+}
+
+func TestNamesStayInTheirEpoch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCell(t, nil, "old")
+		c.Add(1, 1)
+		c.Add(2, 0)
+		if got := c.namesAt(t, "old"); !slices.Equal(got, []uint64{1}) {
+			t.Errorf("named in epoch 1: %v", got)
+		}
+		time.Sleep(time.Minute)
+		c.setMembers(2, "new")
+		c.Add(3, 2)
+		time.Sleep(time.Minute)
+		if members, _ := c.Status(); !slices.Equal(members, []string{"new"}) {
+			t.Errorf("lifelines to %v", members)
+		}
+		if got := c.namesAt(t, "new"); !slices.Equal(got, []uint64{3}) {
+			t.Errorf("named in epoch 2: %v", got)
+		}
+	})
+}
+
+func TestHolderSaysWhyNot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCell(t, map[string]error{"a": ErrUnsigned, "b": ErrUnsigned, "c": ErrRefused}, "a", "b", "c")
+		time.Sleep(time.Hour)
+		synctest.Wait()
+		const want = "to a, b: a proxy or NAT is in between; to c: the member keeps no lifeline"
+		if _, trouble := c.Status(); fmt.Sprint(trouble) != want {
+			t.Errorf("trouble: %v", trouble)
+		}
+		if n := c.dials["a"]; n < 10 || n > 20 {
+			t.Errorf("%d attempts in an hour through a proxy", n)
+		}
+		c.mu.Lock()
+		c.refuse = nil
+		c.mu.Unlock()
+		time.Sleep(2 * refusedPauseMax)
+		c.stop()
+		if log := c.log.String(); strings.Count(log, "WARN") != 1 || strings.Count(log, "INFO") != 1 {
+			t.Errorf("want one warning, and one line when it is over:\n%s", log)
+		}
+	})
+}
+
+func TestHolderGivesUpOnItsKernel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCell(t, map[string]error{"a": ErrUnsupported}, "a")
+		time.Sleep(time.Hour)
+		synctest.Wait()
+		if _, trouble := c.Status(); !errors.Is(trouble, ErrUnsupported) || c.dials["a"] != 1 {
+			t.Errorf("%d attempts, trouble: %v", c.dials["a"], trouble)
+		}
+	})
+}
+
+func TestTooManySessions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCell(t, nil)
+		for id := range uint64(SessionsMax + 1) {
+			c.Add(id, 1)
+		}
+		c.setMembers(1, "a")
+		time.Sleep(time.Minute)
+		if members, trouble := c.Status(); len(members) != 1 || trouble == nil {
+			t.Errorf("lifelines to %v, trouble: %v", members, trouble)
+		}
+		c.Remove(SessionsMax)
+		if _, trouble := c.Status(); trouble != nil {
+			t.Error(trouble)
+		}
+	})
+}
+
+func TestMemberLooksTwiceForUnsignedSegments(t *testing.T) {
+	for look := range int32(2) {
+		synctest.Test(t, func(t *testing.T) {
+			near, far := net.Pipe()
+			defer near.Close()
+			go func() { _ = armAsHolder(Conn{near, pipeSocket{Conn: near}}, false) }()
+			var busyAt atomic.Int32
+			busyAt.Store(look + 1)
+			if _, err := armAsMember(Conn{far, pipeSocket{far, &busyAt}}); !errors.Is(err, errNotIdle) {
+				t.Errorf("a segment waits at look %d: %v", look+1, err)
+			}
+		})
+	}
+}
+
+func TestWatcherNamesHoldersBehindProxies(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		go func() {
+			_, _ = near.Write(make([]byte, keyBytes+1))
+			_, _ = io.Copy(io.Discard, near)
+		}()
+		var w Watcher
+		_, err := w.Watch(Conn{far, pipeSocket{Conn: far}}, "job")
+		if _, unarmed := w.Status(); !errors.Is(err, ErrUnsigned) || !slices.Equal(unarmed, []string{"job"}) {
+			t.Errorf("%v; unarmed: %v", err, unarmed)
+		}
+		time.Sleep(time.Hour)
+		if _, unarmed := w.Status(); len(unarmed) > 0 {
+			t.Errorf("an hour later: %v", unarmed)
+		}
+	})
+}
+
+type bytesConn struct {
+	net.Conn
+	in io.Reader
+}
+
+func (c bytesConn) Read(b []byte) (int, error) { return c.in.Read(b) }
+
+// Only whole messages without a goodbye are a proof, of the sessions that were named last.
+func FuzzReadUntilFIN(f *testing.F) {
+	named := appendMessage(appendMessage(nil, opName, 1), opName, 2)
+	f.Add(named)
+	f.Add(named[:len(named)-1])
+	f.Add(appendMessage(slices.Clone(named), opForget, 1))
+	f.Add(appendMessage(slices.Clone(named), opGoodbye, 0))
+	f.Add(appendMessage(slices.Clone(named), opGoodbye+1, 0))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		sessions, err := readUntilFIN(Conn{bytesConn{in: bytes.NewReader(b)}, pipeSocket{}})
+		sound, live := true, make(map[string]bool)
+		for m := range slices.Chunk(b, messageBytes) {
+			sound = sound && len(m) == messageBytes && (m[0] == byte(opName) || m[0] == byte(opForget))
+			if m[0] == byte(opName) {
+				live[string(m[1:])] = true
+			} else {
+				delete(live, string(m[1:]))
+			}
+			sound = sound && len(live) <= SessionsMax
+		}
+		if sound != (err == nil) || sound && len(sessions) != len(live) {
+			t.Errorf("%x: sessions %v, error %v", b, sessions, err)
+		}
+	})
+}

@@ -1,0 +1,189 @@
+package lifeline
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"syscall"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// keepAlive keeps connection tracking from forgetting a lifeline, which is silent for as long as
+// the sessions stay the same. It also ends a lifeline whose other machine is gone for 15 s.
+var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 5}
+
+// Supported returns ErrUnsupported if this system can have no lifelines. On Linux only a socket can
+// tell; see KernelSocket.
+func Supported() error { return nil }
+
+// kernelSocket is a TCP socket of Linux.
+type kernelSocket struct {
+	conn    *net.TCPConn
+	raw     syscall.RawConn
+	domain  int    // AF_INET or AF_INET6
+	cookie  uint64 // the kernel's name for the socket, which no other socket has
+	mapping []byte // nil before Pin
+
+	// setOption is unix.SetsockoptTCPMD5Sig, unless a test plays another kernel.
+	setOption func(fd, level, option int, key *unix.TCPMD5Sig) error
+}
+
+// KernelSocket tests that the kernel signs the segments of conn, and turns TCP keepalive on. It
+// returns ErrUnsupported if the kernel does not sign.
+func KernelSocket(conn net.Conn) (Socket, error) {
+	return newKernelSocket(conn, unix.SetsockoptTCPMD5Sig)
+}
+
+func newKernelSocket(conn net.Conn, setOption func(int, int, int, *unix.TCPMD5Sig) error) (Socket, error) {
+	tcp, ok := conn.(*net.TCPConn)
+	if !ok {
+		return nil, fmt.Errorf("%w: the connection is not TCP", ErrUnsupported)
+	}
+	raw, err := tcp.SyscallConn()
+	if err != nil {
+		return nil, err
+	}
+	s := &kernelSocket{conn: tcp, raw: raw, setOption: setOption}
+	if err := s.control(s.inspect); err != nil {
+		return nil, err
+	}
+	if err := tcp.SetKeepAliveConfig(keepAlive); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// inspect learns what the socket is, and tests that the kernel keeps keys for it.
+func (s *kernelSocket) inspect(fd int) error {
+	protocol, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PROTOCOL)
+	if err != nil || protocol != unix.IPPROTO_TCP {
+		return fmt.Errorf("%w: the socket is not plain TCP", ErrUnsupported)
+	}
+	s.domain, err = unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
+	if err != nil {
+		return os.NewSyscallError("getsockopt", err)
+	}
+	err = s.setKey(fd, s.wildcards()[0], nil)
+	if !errors.Is(err, unix.ENOENT) {
+		return fmt.Errorf("%w: the kernel does not sign TCP segments (gVisor, FIPS mode, or Linux before 5.8)", ErrUnsupported)
+	}
+	s.cookie, err = unix.GetsockoptUint64(fd, unix.SOL_SOCKET, unix.SO_COOKIE)
+	return os.NewSyscallError("getsockopt", err)
+}
+
+// control runs f with the descriptor.
+func (s *kernelSocket) control(f func(fd int) error) error {
+	var inner error
+	if err := s.raw.Control(func(fd uintptr) { inner = f(int(fd)) }); err != nil {
+		return err
+	}
+	return inner
+}
+
+// wildcards returns an address of each family that the socket can speak. An IPv6 socket speaks IPv4
+// too, and the kernel keeps the keys of the two families apart.
+func (s *kernelSocket) wildcards() []unix.SockaddrStorage {
+	unspecified := unix.SockaddrStorage{Family: uint16(s.domain)}
+	if s.domain == unix.AF_INET {
+		return []unix.SockaddrStorage{unspecified}
+	}
+	const portAndFlow = 6
+	mapped := unspecified
+	copy(mapped.Data[portAndFlow:], net.IPv4zero.To16())
+	return []unix.SockaddrStorage{unspecified, mapped}
+}
+
+// setKey sets the key for every address of a family. An empty key deletes it.
+func (s *kernelSocket) setKey(fd int, family unix.SockaddrStorage, key []byte) error {
+	sig := unix.TCPMD5Sig{Addr: family, Keylen: uint16(len(key))}
+	sig.Flags, sig.Prefixlen = unix.TCP_MD5SIG_FLAG_PREFIX, 0
+	copy(sig.Key[:], key)
+	return s.setOption(fd, unix.IPPROTO_TCP, unix.TCP_MD5SIG_EXT, &sig)
+}
+
+func (s *kernelSocket) Sign(key []byte) error {
+	return s.control(func(fd int) error {
+		for _, family := range s.wildcards() {
+			if err := s.setKey(fd, family, key); err != nil {
+				return fmt.Errorf("set the key for TCP signatures: %w", err)
+			}
+		}
+		return nil
+	})
+}
+
+func (s *kernelSocket) Unsign() {
+	_ = s.control(func(fd int) error {
+		for _, family := range s.wildcards() {
+			_ = s.setKey(fd, family, nil) // there may be none
+		}
+		return nil
+	})
+}
+
+func (s *kernelSocket) Idle() bool {
+	var memory [unix.SK_MEMINFO_VARS]uint32
+	size := uint32(unsafe.Sizeof(memory))
+	err := s.control(func(fd int) error {
+		_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.SOL_SOCKET, unix.SO_MEMINFO,
+			uintptr(unsafe.Pointer(&memory)), uintptr(unsafe.Pointer(&size)), 0)
+		if errno != 0 {
+			return errno
+		}
+		return nil
+	})
+	return err == nil && memory[unix.SK_MEMINFO_RMEM_ALLOC] == 0 && s.inState(unix.BPF_TCP_ESTABLISHED)
+}
+
+func (s *kernelSocket) Finished() bool { return s.inState(unix.BPF_TCP_CLOSE_WAIT) }
+
+// inState reports whether the connection is in this state of TCP.
+func (s *kernelSocket) inState(state uint8) bool {
+	var info *unix.TCPInfo
+	err := s.control(func(fd int) (err error) {
+		info, err = unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+		return err
+	})
+	return err == nil && info.State == state
+}
+
+func (s *kernelSocket) Pin() error {
+	return s.control(func(fd int) error {
+		mapping, err := unix.Mmap(fd, 0, os.Getpagesize(), unix.PROT_READ, unix.MAP_SHARED)
+		if err != nil {
+			return fmt.Errorf("map the socket: %w", err)
+		}
+		s.mapping = mapping
+		// If other code has closed the descriptor just now, something else was mapped.
+		if !s.ownsDescriptor(fd) {
+			return errors.New("other code has closed the socket's descriptor")
+		}
+		return nil
+	})
+}
+
+// ownsDescriptor reports whether fd still stands for the socket. If so, it has done so all along.
+func (s *kernelSocket) ownsDescriptor(fd int) bool {
+	cookie, err := unix.GetsockoptUint64(fd, unix.SOL_SOCKET, unix.SO_COOKIE)
+	return err == nil && cookie == s.cookie
+}
+
+func (s *kernelSocket) Reset() {
+	resets := false
+	_ = s.control(func(fd int) error {
+		err := unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
+		resets = err == nil && s.ownsDescriptor(fd)
+		return nil
+	})
+	_ = s.conn.Close()
+	// If other code has closed the descriptor, the mapping is the last reference, and removing it
+	// would send a signed FIN from a process that lives. It stays until the process ends.
+	if resets && s.mapping != nil {
+		_ = unix.Munmap(s.mapping)
+		s.mapping = nil
+	}
+}

@@ -1,0 +1,17 @@
+//go:build !linux
+
+package lifeline
+
+import (
+	"fmt"
+	"net"
+	"runtime"
+)
+
+// Supported returns ErrUnsupported if this system can have no lifelines.
+func Supported() error {
+	return fmt.Errorf("%w: it takes Linux, and this is %s", ErrUnsupported, runtime.GOOS)
+}
+
+// KernelSocket returns ErrUnsupported.
+func KernelSocket(net.Conn) (Socket, error) { return nil, Supported() }

@@ -1,0 +1,120 @@
+package lifeline
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Proof says that the process at the other end of a lifeline has ended.
+type Proof struct {
+	Sessions []uint64 // those that it had named, in rising order
+	Diskless bool     // it was a member that cannot come back
+}
+
+// Watcher is a member's end of all lifelines. Its zero value is ready, and its methods are safe for
+// concurrent use.
+type Watcher struct {
+	mu struct {
+		sync.Mutex
+		armed   int
+		unarmed map[string]time.Time // holders whose last attempt ended with ErrUnsigned, and when
+	}
+}
+
+const (
+	unarmedMax   = 8
+	unarmedLasts = unarmedPauseMax + time.Minute // a holder that is still there has tried again by then
+)
+
+var errGoodbye = errors.New("the holder said goodbye")
+
+// Watch arms a lifeline and reads it until it ends. It returns a proof, or why there is none, and
+// ends the connection. holder is how Status names the other end; "" keeps it out. To interrupt
+// Watch, close the connection below TLS.
+func (w *Watcher) Watch(c Conn, holder string) (Proof, error) {
+	defer c.Socket.Reset()
+	flags, err := armAsMember(c)
+	w.noteAttempt(holder, err)
+	if err != nil {
+		c.Socket.Unsign() // or a proxy in between would drop the reset, and keep the connection
+		return Proof{}, err
+	}
+	defer w.noteEnd()
+	sessions, err := readUntilFIN(c)
+	if err != nil {
+		return Proof{}, err
+	}
+	return Proof{Sessions: sessions, Diskless: flags&flagDiskless != 0}, nil
+}
+
+// readUntilFIN returns the sessions that are named when an armed lifeline ends with a FIN. Every
+// other end is an error.
+func readUntilFIN(c Conn) ([]uint64, error) {
+	named := make(map[uint64]struct{})
+	var message [messageBytes]byte
+	for {
+		_, err := io.ReadFull(c.Stream, message[:])
+		if err == io.EOF && c.Socket.Finished() { // io.EOF comes only between two messages
+			return slices.Sorted(maps.Keys(named)), nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		session := binary.LittleEndian.Uint64(message[1:])
+		switch operation(message[0]) {
+		case opName:
+			named[session] = struct{}{}
+		case opForget:
+			delete(named, session)
+		case opGoodbye:
+			return nil, errGoodbye
+		default:
+			return nil, fmt.Errorf("unknown operation %d", message[0])
+		}
+		if len(named) > SessionsMax {
+			return nil, fmt.Errorf("more than %d sessions", SessionsMax)
+		}
+	}
+}
+
+func (w *Watcher) noteAttempt(holder string, err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	delete(w.mu.unarmed, holder)
+	w.forgetOldAttempts()
+	switch {
+	case err == nil:
+		w.mu.armed++
+	case errors.Is(err, ErrUnsigned) && holder != "" && len(w.mu.unarmed) < unarmedMax:
+		if w.mu.unarmed == nil {
+			w.mu.unarmed = make(map[string]time.Time)
+		}
+		w.mu.unarmed[holder] = time.Now()
+	}
+}
+
+// forgetOldAttempts is called with mu held.
+func (w *Watcher) forgetOldAttempts() {
+	maps.DeleteFunc(w.mu.unarmed, func(_ string, at time.Time) bool { return time.Since(at) > unarmedLasts })
+}
+
+func (w *Watcher) noteEnd() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.armed--
+}
+
+// Status returns how many lifelines are armed, and up to eight holders that lately could arm none
+// because of ErrUnsigned.
+func (w *Watcher) Status() (armed int, unarmed []string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.forgetOldAttempts()
+	return w.mu.armed, slices.Sorted(maps.Keys(w.mu.unarmed))
+}
