@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -12,19 +13,26 @@ import (
 type conn struct {
 	local, remote Addr
 	in, out       *half
+	pinnedBy      atomic.Pointer[Host] // the holder, if this is its end of a lifeline
 }
 
 // newPair gives both ends of a stream: the dialler's, then the listener's.
 func newPair(n *Net, here, there Addr, to, back link) (*conn, *conn) {
 	forth, rev := newHalf(n, to), newHalf(n, back)
-	return &conn{here, there, rev, forth}, &conn{there, here, forth, rev}
+	return &conn{local: here, remote: there, in: rev, out: forth}, &conn{local: there, remote: here, in: forth, out: rev}
 }
 
 func (c *conn) LocalAddr() net.Addr  { return c.local }
 func (c *conn) RemoteAddr() net.Addr { return c.remote }
 
-func (c *conn) Read(p []byte) (int, error)  { return c.in.read(p) }
-func (c *conn) Write(p []byte) (int, error) { return c.out.write(p) }
+func (c *conn) Read(p []byte) (int, error) { return c.in.read(p) }
+
+func (c *conn) Write(p []byte) (int, error) {
+	if c.orphaned() {
+		return len(p), nil
+	}
+	return c.out.write(p)
+}
 
 // Close ends Read and Write at this end. The other end reads what is under way, then io.EOF; its writes fail.
 func (c *conn) Close() error {
