@@ -14,7 +14,7 @@ const (
 	KindAssignSlot                     // Node: gives the node (raft server id) its slot, the same one at each call
 	KindOpenSession                    // Session, Principal, Nonce, Slot, Name, Node, Lease, Grace, Caching
 	KindCloseSession                   // Session, Principal
-	KindExpireSessions                 // Term, Sessions: void if the entry's term is another
+	KindExpireSessions                 // Term, Sessions, perhaps with CrashMark: void if the entry's term is another
 	KindClearDelay                     // Term, Path, Generation: void if the entry's term or the lock's generation is another
 	KindSet                            // Path, Data, Conds
 	KindCreate                         // Path, Data, Dir, Ephemeral, ACL
@@ -253,3 +253,8 @@ const (
 	TTLMin = 1000
 	TTLMax = 10 * 365 * 24 * 3600 * 1000
 )
+
+// CrashMark stands among the Sessions of a KindExpireSessions if their process is proved to have
+// ended. No session has this ID, so it changes no state, and older releases pass over it. It only
+// lets every member tell people why the sessions ended.
+const CrashMark = 1<<64 - 1

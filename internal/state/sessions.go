@@ -105,6 +105,7 @@ func (m *Machine) room() int {
 // leaves all of them behind.
 func (m *Machine) endSessions(ids []uint64, lost bool, room int) {
 	slices.Sort(ids)
+	crashed := lost && slices.Contains(ids, command.CrashMark)
 	var paths []string
 	var entries []*entry
 	for _, id := range slices.Compact(ids) {
@@ -133,7 +134,7 @@ func (m *Machine) endSessions(ids []uint64, lost bool, room int) {
 		m.w.sessions.delete(key)
 		m.w.counts.Sessions--
 		m.note(noteEnded, "", s.id)
-		m.emit(Event{Kind: SessionEnded, Session: s.id, Expired: lost})
+		m.emit(Event{Kind: SessionEnded, Session: s.id, Expired: lost, Crashed: crashed})
 	}
 	m.dropEphemerals(entries)
 	slices.Sort(paths)
@@ -187,4 +188,12 @@ func (m *Machine) dropEphemerals(entries []*entry) {
 			m.put(e, &n)
 		}
 	}
+}
+
+// SessionNonce returns the nonce with which a session was opened, or zero if the session does not live.
+func (s *State) SessionNonce(id uint64) (nonce [16]byte) {
+	if v, ok := s.sessions.get(key64(id)); ok {
+		nonce = v.nonce
+	}
+	return nonce
 }
