@@ -1,0 +1,131 @@
+//go:build unix
+
+package main
+
+import (
+	"bufio"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby/fence/sqlfence"
+)
+
+const idleBound = time.Second
+
+func frozenGuard(bounded bool) *sqlfence.Guard {
+	if bounded {
+		return sqlfence.NewPostgres("local", "/payer", idleBound)
+	}
+	return sqlfence.New("local", "/payer")
+}
+
+// TestMain also is the old leader of TestFrozenLeader, in a process of its own.
+func TestMain(m *testing.M) {
+	source := os.Getenv("OLD_LEADER_SOURCE")
+	if source == "" {
+		os.Exit(m.Run())
+	}
+	if err := oldLeader(source, os.Getenv("OLD_LEADER_BOUNDED") == "true"); err != nil {
+		fmt.Fprintln(os.Stderr, "the old leader:", err)
+		os.Exit(1)
+	}
+}
+
+// oldLeader writes, and keeps its transaction open until its input ends.
+func oldLeader(source string, bounded bool) error {
+	db, err := sql.Open("pgx", source)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	return frozenGuard(bounded).Do(context.Background(), db, holder(1, 5), func(tx *sql.Tx) error {
+		if err := write(tx, holder(1, 5)); err != nil {
+			return err
+		}
+		fmt.Println("inside")
+		_, err := io.Copy(io.Discard, os.Stdin)
+		return err
+	})
+}
+
+// A leader gets SIGSTOP inside Do. With NewPostgres its successor works while it is still frozen, and
+// its own work is never committed. With New the successor waits for it.
+func TestFrozenLeader(t *testing.T) {
+	socket := postgres(t)
+	if socket == "" {
+		t.Skip("PostgreSQL is not installed")
+	}
+	d := &database{driver: "pgx", source: "host=" + socket + " user=postgres dbname=postgres"}
+	for _, bounded := range []bool{true, false} {
+		t.Run(fmt.Sprint("bounded=", bounded), func(t *testing.T) {
+			db := d.open(t)
+			for _, s := range []string{
+				"DROP TABLE IF EXISTS chubby_fence, work",
+				sqlfence.Schema,
+				"CREATE TABLE work (n BIGSERIAL, epoch BIGINT, generation BIGINT)",
+			} {
+				if _, err := db.Exec(s); err != nil {
+					t.Fatal(err)
+				}
+			}
+			resume := freezeOldLeader(t, d.source, bounded)
+
+			wait := 2 * idleBound
+			if bounded {
+				wait = time.Minute
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), wait)
+			defer cancel()
+			began := time.Now()
+			// The successor's own bound is long, so that a slow machine does not end its transaction.
+			successor := sqlfence.NewPostgres("local", "/payer", time.Hour)
+			err := successor.Do(ctx, db, holder(1, 7), func(tx *sql.Tx) error { return write(tx, holder(1, 7)) })
+			t.Logf("the successor, after %v: %v", time.Since(began).Round(time.Millisecond), err)
+			if bounded && err != nil || !bounded && !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("the successor: %v", err)
+			}
+			if err := resume(); (err != nil) != bounded {
+				t.Errorf("the old leader ended with %v", err)
+			}
+			ordered(t, db, 1)
+
+			var setting string
+			if err := db.QueryRow("SHOW idle_in_transaction_session_timeout").Scan(&setting); err != nil || setting != "0" {
+				t.Errorf("outside the fenced transaction the setting is %q, %v", setting, err)
+			}
+		})
+	}
+}
+
+// freezeOldLeader starts oldLeader and stops it inside its transaction. resume lets it finish.
+func freezeOldLeader(t *testing.T, source string, bounded bool) (resume func() error) {
+	cmd := exec.CommandContext(t.Context(), os.Args[0])
+	cmd.Env = append(os.Environ(), "OLD_LEADER_SOURCE="+source, fmt.Sprint("OLD_LEADER_BOUNDED=", bounded))
+	cmd.Stderr = t.Output()
+	in, errIn := cmd.StdinPipe()
+	out, errOut := cmd.StdoutPipe()
+	if err := errors.Join(errIn, errOut, cmd.Start()); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = cmd.Wait() }) // the end of the context has killed it, unless it was resumed
+	if _, err := bufio.NewReader(out).ReadString('\n'); err != nil {
+		t.Fatal("the old leader has not begun its work:", err)
+	}
+	if err := cmd.Process.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	return func() error {
+		if err := errors.Join(cmd.Process.Signal(syscall.SIGCONT), in.Close()); err != nil {
+			t.Fatal(err)
+		}
+		return cmd.Wait()
+	}
+}
