@@ -1,6 +1,7 @@
 package chubby_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"log/slog"
@@ -174,6 +175,22 @@ func (p *pipes) Dial(ctx context.Context, _ string) (net.Conn, error) {
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+}
+
+// Network does not ask for connections with buffers.
+func TestContractSecretOverPipes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, secret := newPipes(), bytes.Repeat([]byte("s"), 32)
+		node, err := chubby.Open(chubby.Options{ID: "a", Listen: "127.0.0.1:1", Network: network, Secret: secret})
+		noErr(t, err)
+		defer node.Close()
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		client, err := chubby.Dial(ctx, chubby.DialOptions{Addrs: []string{"127.0.0.1:1"}, Network: network, Secret: secret})
+		noErr(t, err)
+		defer client.Close()
+		noErr(t, errOf(client.Set(ctx, "/a", nil)))
+	})
 }
 
 // slowLog takes some time for each line, and counts the beginnings and ends of its calls.
