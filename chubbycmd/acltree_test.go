@@ -45,6 +45,7 @@ func TestListsBelowADirectory(t *testing.T) {
 	}
 	runScript(t, []scriptLine{
 		{"acl -r /none --write ops", 1, "not found"},
+		{"acl -r /old/ --write ops", 2, "is a variable not set?"},
 		{"acl -r /old", 2, "-r belongs"},
 		{"acl /old --write ops --write dev", 2, "one list"},
 		{"acl /old --write /acl/", 2, "is missing"},

@@ -93,7 +93,7 @@ func TestListWaitsForItsReader(t *testing.T) {
 			}
 		}
 		client := cell.Dial()
-		c := &call{command: lsCommand(), file: func() (settingsFile, error) { return settingsFile{}, nil }}
+		c := &call{command: lsCommand(), file: noSettingsFile}
 		n := 0
 		for e, err := range c.listInTime(t.Context(), client, "/big", chubby.ListOptions{Contents: true}) {
 			if err != nil || e.Path != fmt.Sprintf("/big/%02d", n) {
@@ -116,6 +116,35 @@ func TestListWaitsForItsReader(t *testing.T) {
 		}
 	})
 }
+
+// watch asks for its first state in parts, and not for each file. The delay counts the questions.
+func TestWatchReadsInParts(t *testing.T) {
+	bare(t)
+	synctest.Test(t, func(t *testing.T) {
+		cell := chubbytest.NewCell(t, 1)
+		const files, delay = 200, 10 * time.Millisecond
+		var ops []chubby.Op
+		for i := range files {
+			ops = append(ops, chubby.OpSet(fmt.Sprintf("/big/%d", i), []byte("x")))
+		}
+		if _, err := cell.Leader().Txn(t.Context(), chubby.Txn{Then: ops}); err != nil {
+			t.Fatal(err)
+		}
+		client := cell.Dial()
+		cell.Delay(delay, delay)
+		c := &call{command: watchCommand(), stdout: io.Discard, file: noSettingsFile}
+		start := time.Now()
+		seen, err := c.tellState(t.Context(), client, "/big", true)
+		if err != nil || len(seen) != files+1 {
+			t.Fatalf("%d entries, %v", len(seen), err)
+		}
+		if questions := int(time.Since(start) / (2 * delay)); questions < 1 || questions > 10 {
+			t.Errorf("%d questions for %d files", questions, files)
+		}
+	})
+}
+
+func noSettingsFile() (settingsFile, error) { return settingsFile{}, nil }
 
 // ls names the files that it may not read, and watch leaves them out.
 func TestFilesThatMayNotBeRead(t *testing.T) {
