@@ -92,9 +92,10 @@ func (n *Node) Overview(ctx context.Context, search string) (Overview, error) {
 	}
 	s, err := n.monitor.Survey(ctx, search[:min(len(search), searchMost)])
 	if err != nil {
-		return Overview{}, &Error{Op: "overview", Err: err}
+		return Overview{}, callError(ctx, "overview", "", err)
 	}
 	o := Overview{ID: n.opts.ID, Time: s.At, Waited: s.Waited, Elections: s.Elections, Held: s.Held}
+	epoch := n.Status().Epoch
 	for i := range s.Locks {
 		l := &s.Locks[i]
 		at := wire.LockAt{Path: l.Path, State: wire.LockState{Mode: l.Mode, Generation: l.Generation, Waiters: l.Waiters, Delayed: l.Delayed}}
@@ -106,7 +107,7 @@ func (n *Node) Overview(ctx context.Context, search string) (Overview, error) {
 		if l.First > 0 {
 			longest = s.Since(l.First)
 		}
-		o.Locks = append(o.Locks, HeldLock{lockInfoOf(&at), l.All - len(l.Holders), l.Election, longest.Time, longest.AtLeast})
+		o.Locks = append(o.Locks, HeldLock{lockInfoOf(&at, epoch), l.All - len(l.Holders), l.Election, longest.Time, longest.AtLeast})
 	}
 	n.monitor.LockHistory.HideUnreadable(n.member.Root())
 	o.Past = pastOf(&n.monitor.LockHistory)
@@ -146,12 +147,12 @@ func (n *Node) tellOverview(ctx context.Context, question []byte) ([]byte, error
 func ProbeOverview(ctx context.Context, o DialOptions, search string) (Overview, error) {
 	question, err := json.Marshal(overviewCall{search})
 	if err != nil {
-		return Overview{}, &Error{Op: "probe", Err: err}
+		return Overview{}, callError(ctx, "probe", "", err)
 	}
 	o = o.withDefaults()
 	list, err := probe(ctx, o, question)
 	if err != nil {
-		return Overview{}, &Error{Op: "probe", Err: err}
+		return Overview{}, callError(ctx, "probe", "", err)
 	}
 	var newest *Overview
 	var why error
@@ -174,7 +175,7 @@ func ProbeOverview(ctx context.Context, o DialOptions, search string) (Overview,
 		}
 	}
 	if newest == nil {
-		return Overview{}, &Error{Op: "probe", Err: why}
+		return Overview{}, callError(ctx, "probe", "", why)
 	}
 	return *newest, nil
 }

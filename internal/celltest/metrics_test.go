@@ -285,7 +285,7 @@ func TestAlertsNameMetrics(t *testing.T) {
 		}
 		for name := range known {
 			switch strings.TrimPrefix(name, "chubby_") {
-			case "locks", "lock_waiters", "sessions": // for graphs
+			case "locks", "lock_waiters", "sessions", "leaderships": // for graphs
 			default:
 				if !slices.ContainsFunc(names, func(n string) bool { return strings.HasPrefix(n, name) }) {
 					t.Errorf("no rule watches %s", name)
