@@ -32,7 +32,10 @@ func (r *Registrar) keep() {
 			return
 		}
 		s := r.standing(called)
-		if s.votes && s.wants && r.cell.votes(r.server()) { // before that is committed, another leader may take it back
+		if s.votes {
+			r.voted.Store(true)
+		}
+		if s.votes && r.disk.Identity().Wish && r.cell.votes(r.server()) { // before that is committed, another leader may take it back
 			if r.disk.Granted() != nil {
 				return // the node is failing
 			}
@@ -71,22 +74,33 @@ func (r *Registrar) standing(called bool) standing {
 	me, listed := leadership.FindServer(r.cell.Configuration(), r.server())
 	own := r.ownAddr()
 	return standing{
-		listed: listed, votes: listed && me.Suffrage == raft.Voter, wants: r.disk.Identity().Wish,
+		listed: listed, votes: listed && me.Suffrage == raft.Voter, wants: r.disk.Identity().Wish || r.c.Diskless,
 		led: r.inContact(), home: own == "" || own == string(me.Address), called: called,
 	}
 }
 
-// WantsVote reports whether this node is a member that wants a vote, can get one, and has none yet.
+// votes reports whether this node is a voter by raft's latest configuration.
+func (r *Registrar) votes() bool {
+	me, listed := leadership.FindServer(r.cell.Configuration(), r.server())
+	return listed && me.Suffrage == raft.Voter
+}
+
+// WantsVote reports whether this node is a member that wants a vote, can get one, and has none yet. A node without a disk wants
+// back a vote that it has lost. During its trial it waits even if the cell has no vote to give, because it gets the next one.
 func (r *Registrar) WantsVote() bool {
-	if r.disk == nil || !r.disk.Identity().Wish {
+	if r.disk == nil {
+		return false
+	}
+	wish := r.disk.Identity().Wish
+	if !wish && !(r.c.Diskless && r.cell.running()) {
 		return false
 	}
 	conf := r.cell.Configuration()
 	me, listed := leadership.FindServer(conf, r.server())
 	if !listed {
-		return true // it has been taken in, and the configuration that says so is on its way
+		return wish // it has been taken in, and the configuration that says so is on its way
 	}
-	return me.Suffrage != raft.Voter && leadership.RoomToVote(conf)
+	return me.Suffrage != raft.Voter && (leadership.RoomToVote(conf) || r.Trial() > 0)
 }
 
 // inquire asks the cell leader for what is not settled.

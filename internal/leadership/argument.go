@@ -150,7 +150,7 @@ package leadership
 // Automatic repair (Options.AutoReplace). Another node can replace a dead voter if no fresh disk asks for the place, or only one
 // that can never be added. Every heartbeat the leader checks who has answered, and nextRepair chooses the next step. A voter is
 // dead if this leader has not heard from it for AutoReplace. A nonvoter is a spare if it has answered for as long without a
-// break. (Package join has the rules for members without disks.)
+// break. (The next section has the rules for members without disks.)
 //
 //   - With an odd number of voters, one of them dead, a spare gets a vote. 2k+1 and 2k+2 voters both tolerate k failures. The
 //     live voters and the majority both grow by one, so as many live voters may fail as before.
@@ -182,6 +182,29 @@ package leadership
 //
 // Each wait has a time limit, after which proposals resume. Commands that arrive meanwhile wait in the queue. Forwarded commands
 // go back to their node when the route changes.
+//
+// # Votes without disks
+//
+// A member without a disk never comes back, and a cell that loses its majority loses its contents. So the leader of such a cell
+// moves votes long before AutoReplace, which only removes the member. Every step changes one voter and goes through
+// changer.change, so raft's proof and that of read leases hold. The rules serve only the cell's survival.
+//
+//  1. A silent voter gives way (nextVote), after ten heartbeats of silence during which a majority answered. With an even number of
+//     voters a candidate is promoted, or else the silent voter is demoted. With an odd number the silent voter is demoted only if
+//     a candidate waits: the smaller cell would tolerate no more, and would give up a voter that may come back. Otherwise nobody
+//     is promoted while a voter is silent. TestVoteChangesDoNoHarm checks that no step lowers what the cell tolerates.
+//  2. Processes that may crash stay a minority (nextVote). A process is tried when it has run for its trial (package join). An
+//     untried candidate gets a vote if fewer than Expect voters answer, or if the untried and the silent voters are then less than
+//     half of the cell. The cell's size for this is Expect or the number of tried voters, whichever is more, and leaves the
+//     newcomers out: a rolling update ends an old replica for each new one that is ready.
+//  3. The last voter names an heir (promoteHeir). If the leader is closed and no voter stays, it promotes a nonvoter, even as the
+//     eighth, and hands over. The heir removes the closing voters, which wait for that.
+//  4. A closing voter takes no majority with it (keepMajorityWithout). If the rest would be no majority, silent voters are
+//     demoted first. Refusing the removal would not keep the voter.
+//
+// The leader promotes a nonvoter that wants a vote (FoundAnswer.WantsVote) without being asked, because a demoted member with a
+// disk or with an older release does not ask. Older releases tell no trial, and count as tried. None of this needs a feature
+// level, so it forbids no rollback.
 //
 // # Feature levels
 //

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,6 +36,7 @@ type changer struct {
 
 	seen   atomic.Pointer[map[raft.ServerID]Liveness] // the last look at the members; never changed
 	claims claims
+	roster roster
 
 	mu struct {
 		sync.Mutex
@@ -210,6 +212,11 @@ type offer func(r *raft.Raft, timeout time.Duration) raft.IndexFuture
 // change lets decide look at the configuration, offers raft what it decided, and returns when that is applied here. decide
 // may decide on nothing.
 func (c *changer) change(ctx context.Context, what string, decide func(raft.Configuration) (offer, error)) error {
+	return c.changeBy(ctx, c.term.node.Offer, what, decide)
+}
+
+// changeBy is change with the function that starts the goroutine which waits for raft.
+func (c *changer) changeBy(ctx context.Context, start func(func()) bool, what string, decide func(raft.Configuration) (offer, error)) error {
 	n := c.term.node
 	if err := c.begin(ctx, what); err != nil {
 		return err
@@ -227,11 +234,16 @@ func (c *changer) change(ctx context.Context, what string, decide func(raft.Conf
 		return err
 	}
 	done := make(chan error, 1)
-	if !n.Offer(func() {
+	if !start(func() {
+		voters := n.voters()
 		err := n.AwaitFuture(o(n.Raft, n.ElectionTimeout))
-		c.mu.Lock()
-		c.mu.last = n.Clock.Boot()
-		c.mu.Unlock()
+		// Read leases depend on voters alone. When many replicas leave at once, the voters among
+		// them have no time to wait for a lease after each nonvoter.
+		if !n.Diskless || err != nil || !slices.Equal(voters, n.voters()) {
+			c.mu.Lock()
+			c.mu.last = n.Clock.Boot()
+			c.mu.Unlock()
+		}
 		c.end()
 		done <- err
 	}) {
@@ -293,6 +305,9 @@ func (c *changer) add(ctx context.Context, q *wire.MemberCall) (uint8, error) {
 	switch {
 	case !known:
 		addr := raft.ServerAddress(q.Addr)
+		if err := c.freeAddress(ctx, server, addr, level); err != nil {
+			return 0, err
+		}
 		err := c.change(ctx, "taking in "+q.ID, func(conf raft.Configuration) (offer, error) {
 			if s, ok := findNode(conf, q.ID); ok {
 				if s.ID != server {
@@ -313,7 +328,10 @@ func (c *changer) add(ctx context.Context, q *wire.MemberCall) (uint8, error) {
 		return stateOf(m), nil
 	}
 	c.claims.asksForVote(m.ID)
-	return c.promote(ctx, m, n.Diskless && q.Server != "")
+	if n.Diskless && q.Server != "" {
+		return c.noteVoteRequest(ctx, conf, m.ID)
+	}
+	return c.promote(ctx, m)
 }
 
 // canJoin returns why a node cannot become a member, or nil. The answer stays true while the change that asked is under way.
@@ -365,25 +383,11 @@ func (c *changer) visit(ctx context.Context, id, addr string) (a FoundAnswer, le
 	return a, who.Level, nil
 }
 
-// allVotersAnswer reports whether all voters answer. In a cell whose members never come back no node gets a vote by asking
-// while a voter is silent. Otherwise members that die and are replaced one after the other would end up as a majority of dead voters,
-// although most nodes never failed.
-func (c *changer) allVotersAnswer(conf raft.Configuration) bool {
-	n := c.term.node
-	for _, s := range conf.Servers {
-		if _, silent, ok := n.Peers.Matched(s.ID); s.Suffrage == raft.Voter && s.ID != n.Server && !witness.Is(s.ID) && (!ok || silent > 2*n.HeartbeatTimeout) {
-			return false
-		}
-	}
-	return true
-}
-
-// promote gives a nonvoter its vote once it keeps up: with patient, only when all voters answer.
-func (c *changer) promote(ctx context.Context, m raft.Server, patient bool) (uint8, error) {
+// promote gives a nonvoter its vote once it keeps up.
+func (c *changer) promote(ctx context.Context, m raft.Server) (uint8, error) {
 	if ok, err := c.keepsUp(ctx, m.ID); err != nil || !ok {
 		return wire.MemberNonvoter, err
 	}
-	state := uint8(wire.MemberVoter)
 	err := c.change(ctx, "the vote of "+transport.NodeID(m.ID), func(conf raft.Configuration) (offer, error) {
 		now, ok := FindServer(conf, m.ID)
 		switch {
@@ -391,13 +395,10 @@ func (c *changer) promote(ctx context.Context, m raft.Server, patient bool) (uin
 			return nil, fmt.Errorf("%w: it was removed meanwhile", fault.ErrNotFound)
 		case now.Suffrage == raft.Voter:
 			return nil, nil
-		case patient && !c.allVotersAnswer(conf):
-			state = wire.MemberNonvoter // it asks again; whoever is silent answers then, or is removed by nextRepair
-			return nil, nil
 		}
 		return voteFor(now), roomToVote(conf)
 	})
-	return state, err
+	return wire.MemberVoter, err
 }
 
 // RoomToVote reports whether a cell of this configuration can take one voter more.
@@ -469,6 +470,11 @@ func removalOf(server raft.ServerID) offer {
 // to answer it.
 func (c *changer) remove(ctx context.Context, server raft.ServerID) (uint8, error) {
 	n := c.term.node
+	if n.Diskless && n.Leaves(server) {
+		if err := c.prepareToLose(ctx, server); err != nil {
+			return 0, err
+		}
+	}
 	if server == n.Server {
 		// A leader that removes itself would leave the others to find out that it is gone.
 		if _, others := witness.In(n.configuration(), server); len(others) == 0 {

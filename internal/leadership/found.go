@@ -3,6 +3,7 @@ package leadership
 import (
 	"encoding/json"
 	"fmt"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -35,7 +36,13 @@ type FoundAnswer struct {
 	Clock    uint64 `json:",omitempty"`         // the epoch of a cell that is founded now, by its clock; 0 = a release that does not tell
 	Epoch    uint64 `json:",omitempty"`         // of the cell that it is in
 	Led      bool   `json:",omitempty"`         // that cell has a leader, by what it knows
+
+	Trial time.Duration `json:",omitempty"` // what is left of its trial; 0 = nothing, or a release without trials
+	Voted bool          `json:",omitempty"` // it has no vote now, and had one since its start
 }
+
+// WantsVote reports whether the node wants a vote in a cell without disks, also if it does not ask.
+func (a FoundAnswer) WantsVote() bool { return a.Expect > 0 || a.Voted }
 
 const foundAnswerMax = 64 << 10
 

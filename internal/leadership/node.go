@@ -31,6 +31,7 @@ type Node struct {
 	CallTimeout      time.Duration // bounds a call to a member that is silent but not known to be gone
 	AutoReplace      time.Duration // 0 = members are not replaced by themselves
 	Diskless         bool          // members have no disks with which they could come back
+	Expect           int           // with Diskless: while fewer voters answer, no node waits for its trial
 	Limits           rule.Limits
 	Clock            hook.Clock
 	Logger           *slog.Logger
@@ -57,8 +58,12 @@ type Node struct {
 	Refused func()
 	// Stalled reports whether a write to the disk is taking so long that this node should not lead.
 	Stalled func() bool
-	// Leaves reports whether a voter has said that it is about to end.
+	// Leaves reports whether a member, which may be this one, has said that it is about to end.
 	Leaves func(raft.ServerID) bool
+	// Trial gives what is left of this node's trial. Only with Diskless.
+	Trial func() time.Duration
+	// FindHeir gives a nonvoter that stays and wants a vote, or "". Only with Diskless.
+	FindHeir func(context.Context) raft.ServerID
 }
 
 // Log is the way of commands into the log, on the node that leads. None of its methods but Offer and Decide waits for anything.

@@ -40,8 +40,7 @@ func (r repair) String() string {
 // come back and help. An even number tolerates no more failures than the odd one below it. So there the dead one goes, also
 // when nobody took its place.
 //
-// Diskless members never come back. So each that is dead goes, with or without a vote, and whoever waits gets its vote by asking for it,
-// while all voters answer (see changer.allVotersAnswer).
+// Diskless members never come back. So each that is dead goes, with or without a vote, and nextVote gives the votes.
 func nextRepair(servers []raft.Server, seen map[raft.ServerID]Liveness, after time.Duration, diskless bool) repair {
 	voters, alive := 0, 0
 	var dead, spare raft.ServerID
@@ -129,6 +128,11 @@ func (t *Term) repair() {
 		}
 		if !w.look(every) || n.AutoReplace == 0 {
 			continue
+		}
+		if n.Diskless {
+			if err := w.moveVotes(); err != nil {
+				n.Logger.Debug("a vote is not moved yet", "err", err)
+			}
 		}
 		if r := w.next(n.configuration()); r != (repair{}) {
 			if err := w.mend(r); err != nil {

@@ -223,6 +223,28 @@ func (c *changer) replaceDisk(ctx context.Context, old raft.Server, server raft.
 	return level, err
 }
 
+// freeAddress removes the member without a disk that had addr, at which the fresh node server has
+// just answered. The process of that member has ended, or it would still listen there.
+func (c *changer) freeAddress(ctx context.Context, server raft.ServerID, addr raft.ServerAddress, level uint32) error {
+	n := c.term.node
+	old, ok := findAddr(n.configuration(), addr)
+	if !ok || !n.Diskless || old.ID == server || c.roster.get(old.ID).hasDisk {
+		return nil // canJoin refuses the node if the address is taken
+	}
+	c.claims.want(old.ID)
+	defer c.claims.settled(old.ID)
+	what := "removing " + transport.NodeID(old.ID) + ", whose address has passed to " + transport.NodeID(server)
+	return c.change(ctx, what, func(conf raft.Configuration) (offer, error) {
+		if now, _ := findAddr(conf, addr); now.ID != old.ID {
+			return nil, nil
+		}
+		if _, why := c.judge(conf, old.ID, false); why != nil {
+			return nil, fmt.Errorf("%s is the address of member %s: %w", addr, transport.NodeID(old.ID), why)
+		}
+		return removalOf(old.ID), c.canReplace(conf, old.ID, server, string(addr), level)
+	})
+}
+
 // canReplace judges whether a fresh disk could be taken in if the member old were none any more.
 func (c *changer) canReplace(conf raft.Configuration, old, server raft.ServerID, addr string, level uint32) error {
 	left := conf.Clone()
@@ -246,7 +268,7 @@ func (c *changer) replace(ctx context.Context, q *wire.MemberCall) (state uint8,
 		case known && m.ID != old && (!q.Vote || m.Suffrage == raft.Voter):
 			return stateOf(m), "", nil
 		case known && m.ID != old:
-			state, err := c.promote(ctx, m, false)
+			state, err := c.promote(ctx, m)
 			if err != nil || state == wire.MemberVoter {
 				return state, "", err
 			}

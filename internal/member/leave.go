@@ -22,12 +22,12 @@ import (
 // If two voters leave, at least one knows of the other: each asks the other before it goes, and the question tells that it leaves. A
 // voter that knows of nobody leaves alone, and goes at once. The majority can do without one voter.
 //
-// A node that cannot come back also has itself removed, since its vote would help nobody. If all voters leave, no cell is left to remove
-// them, and none is needed.
+// A node that cannot come back also has itself removed, since its vote would help nobody. If all voters leave, a nonvoter that stays (the
+// heir) gets a vote and removes them. Without an heir no cell is left to remove them, and none is needed.
 
 const (
 	leaveMost  = 2 * time.Second       // from the start of Close: the longest wait for other voters
-	removeMost = 3 * time.Second       // from the start of Close: the longest wait for its removal
+	removeMost = 5 * time.Second       // from the start of Close: the longest wait for its removal
 	leavePause = 20 * time.Millisecond // between two questions to the others
 )
 
@@ -42,7 +42,7 @@ type leaving struct {
 	}
 }
 
-// Leave calls end, which ends this node's sessions, and returns when the node may go. It reports whether a voter stays that could lead.
+// Leave calls end, which ends this node's sessions, and returns when the node may go. It reports whether a member stays that could lead.
 func (n *Node) Leave(end func()) (stays bool) {
 	ctx, cancel := context.WithTimeout(n.Life(), leaveMost)
 	defer cancel()
@@ -54,10 +54,13 @@ func (n *Node) Leave(end func()) (stays bool) {
 		return false // it is in no cell
 	}
 	voters := n.Voters()
+	silent := make(map[raft.ServerID]bool)
 	if !slices.Contains(voters, n.server) {
+		if n.opts.Diskless {
+			n.askOthers(ctx, silent) // so that no voter takes this node for an heir
+		}
 		return true // they need this one for nothing
 	}
-	silent := make(map[raft.ServerID]bool)
 	for began := time.Now(); ; {
 		s := n.askOthers(ctx, silent)
 		switch {
@@ -67,26 +70,42 @@ func (n *Node) Leave(end func()) (stays bool) {
 		case s.leave > 0 && s.sessions && time.Since(began) < n.opts.HeartbeatTimeout:
 			// Give the others a moment: they may be about to be closed too.
 		default:
-			return s.stay > 0
+			return s.stay > 0 || n.findHeir(n.Life()) != ""
 		}
 		if n.Pause(ctx, leavePause) != nil {
-			return s.stay > 0
+			return s.stay > 0 || n.findHeir(n.Life()) != ""
 		}
 	}
 }
 
-// RemoveSelf has the cell remove this node, after Leave. The cell refuses that if the others would be no majority. It gives up when no voter
+// RemoveSelf has the cell remove this node, after Leave. The cell refuses that if the others would be no majority. It gives up when no member
 // stays that could do it.
 func (n *Node) RemoveSelf() error {
 	ctx, cancel := context.WithDeadline(n.Life(), n.leaving.since.Add(removeMost))
 	defer cancel()
 	n.Spawn(func() {
-		for n.stays() && n.Pause(ctx, leavePause) == nil {
+		defer cancel()
+		for {
+			pause := leavePause
+			if !n.stays() {
+				// The heir may have got its vote during the search, which asks only nonvoters.
+				if n.findHeir(ctx) == "" && !n.stays() {
+					return
+				}
+				pause = n.opts.HeartbeatTimeout / 2
+			}
+			if n.Pause(ctx, pause) != nil {
+				return
+			}
 		}
-		cancel()
 	})
-	_, err := n.AskLeader(ctx, &wire.MemberCall{Op: wire.MemberRemove, Server: string(n.server)})
-	return err
+	for {
+		_, err := n.AskLeader(ctx, &wire.MemberCall{Op: wire.MemberRemove, Server: string(n.server)})
+		// A leader that could not hand over tries again: its successor may have been closed just then.
+		if err == nil || !n.Leads() || n.Pause(ctx, leavePause) != nil {
+			return err
+		}
+	}
 }
 
 // stays reports whether there is a voter beside this node that has not said that it leaves.
@@ -97,11 +116,29 @@ func (n *Node) stays() bool {
 	return slices.ContainsFunc(voters, func(id raft.ServerID) bool { return id != n.server && n.leaving.mu.others[id].IsZero() })
 }
 
-// leaves reports whether a voter has said lately that it leaves.
+// leaves reports whether a member has said lately that it leaves.
 func (n *Node) leaves(id raft.ServerID) bool {
+	if id == n.server {
+		return n.leaving.begun.Load()
+	}
+	lately := leaveMost
+	if n.opts.Diskless {
+		lately = removeMost
+	}
 	n.leaving.mu.Lock()
 	defer n.leaving.mu.Unlock()
-	return time.Since(n.leaving.mu.others[id]) < leaveMost
+	return time.Since(n.leaving.mu.others[id]) < lately
+}
+
+// noteLeaving notes that another member has said now that it leaves.
+func (n *Node) noteLeaving(id raft.ServerID) {
+	n.leaving.mu.Lock()
+	defer n.leaving.mu.Unlock()
+	if n.leaving.mu.others == nil {
+		n.leaving.mu.others = make(map[raft.ServerID]time.Time)
+	}
+	maps.DeleteFunc(n.leaving.mu.others, func(_ raft.ServerID, said time.Time) bool { return time.Since(said) > time.Minute }) // gone
+	n.leaving.mu.others[id] = time.Now()
 }
 
 // leaveAnswers sums up what the other members answered.
@@ -155,6 +192,9 @@ func (n *Node) askOthers(ctx context.Context, silent map[raft.ServerID]bool) (s 
 		if votes && !leaves {
 			s.stay++
 		}
+		if leaves && n.opts.Diskless {
+			n.noteLeaving(a.from.ID)
+		}
 		if s.stay > voters/2 {
 			cancel() // one that is silent need not be waited for
 		}
@@ -171,13 +211,7 @@ func (n *Node) askOthers(ctx context.Context, silent map[raft.ServerID]bool) (s 
 
 // answerFarewell tells a voter that leaves how this node stands.
 func (n *Node) answerFarewell(_ context.Context, from transport.PeerInfo, _ []byte) ([]byte, error) {
-	n.leaving.mu.Lock()
-	if n.leaving.mu.others == nil {
-		n.leaving.mu.others = make(map[raft.ServerID]time.Time)
-	}
-	maps.DeleteFunc(n.leaving.mu.others, func(_ raft.ServerID, said time.Time) bool { return time.Since(said) > time.Minute }) // gone
-	n.leaving.mu.others[from.Server] = time.Now()
-	n.leaving.mu.Unlock()
+	n.noteLeaving(from.Server)
 	var f wire.Farewell
 	has := n.opts.Sessions()
 	if n.leaving.begun.Load() {

@@ -118,6 +118,9 @@ func (w *memberWatch) logChanges(before, after []raft.Server, tolerated int) {
 		if s.Suffrage == raft.Voter && (old.ID != s.ID || old.Suffrage != raft.Voter) {
 			w.log.Info("member votes", "member", id, "tolerated", tolerated)
 		}
+		if s.Suffrage != raft.Voter && old.ID == s.ID && old.Suffrage == raft.Voter {
+			w.log.Warn("member lost its vote", "member", id, "tolerated", tolerated)
+		}
 	}
 	for id, old := range gone {
 		if f := w.fresh[id]; f != nil {
