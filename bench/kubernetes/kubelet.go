@@ -163,9 +163,16 @@ func (p *pod) live(ctx context.Context) error {
 		sick := make(chan string, 1)
 		var wg sync.WaitGroup
 		wg.Go(func() { p.look(probing, restarts, sick) })
+		var crash <-chan time.Time
+		if p.object.Metadata.Annotations[formName] == crashForm {
+			crash = time.After(crashAfter)
+		}
 		over := false
 		select {
 		case <-exited:
+		case <-crash:
+			_ = cmd.Process.Kill()
+			<-exited
 		case why := <-sick:
 			fmt.Printf("%s is restarted: %s\n", name, why)
 			p.end(ctx, cmd, exited, p.object.Spec.TerminationGracePeriodSeconds)

@@ -5,7 +5,7 @@
 //
 // Usage, as root, from the root of the repository:
 //
-//	go run ./bench/kubernetes [-bin directory] [-rounds 1] [-steps update,drain,kill,scale] [-clients] [-cache 0s] [-keep] [manifest ...]
+//	go run ./bench/kubernetes [-bin directory] [-rounds 1] [-steps update,drain,...] [-clients] [-cache 0s] [-keep] [manifest ...]
 package main
 
 import (
@@ -63,7 +63,7 @@ func parse() (options, error) {
 	var o options
 	flag.StringVar(&o.bin, "bin", "", "`directory` with etcd, kube-apiserver, kube-controller-manager and kube-scheduler; default: they are on PATH")
 	flag.IntVar(&o.rounds, "rounds", 1, "how often the steps are gone through with each manifest")
-	all := flag.String("steps", "update,drain,kill,scale", "what is done to the pods, in this order")
+	all := flag.String("steps", "update,drain,kill,crash,shrink,scale", "what is done to the pods, in this order")
 	flag.BoolVar(&o.clients, "clients", false, "the Deployment's pods run chubby serve, too, and clients lead")
 	flag.DurationVar(&o.cache, "cache", 0, "how long the DNS gives the same answer")
 	flag.BoolVar(&o.keep, "keep", false, "keep the logs of all programs also when nothing is wrong")
@@ -74,7 +74,7 @@ func parse() (options, error) {
 	o.steps = strings.Split(*all, ",")
 	for _, name := range o.steps {
 		if steps[name] == nil {
-			return o, fmt.Errorf("-steps: there is no %q, but update, drain, kill and scale", name)
+			return o, fmt.Errorf("-steps: there is no %q, but update, drain, kill, crash, shrink and scale", name)
 		}
 	}
 	return o, nil

@@ -86,7 +86,12 @@ var steps = map[string]func(*cluster, context.Context) error{
 	"drain":  (*cluster).drainTwo,
 	"kill":   (*cluster).kill,
 	"scale":  (*cluster).restart,
+	"crash":  (*cluster).rollOutCrash,
+	"shrink": (*cluster).shrink,
 }
+
+// deploymentOnly are the steps that a StatefulSet skips.
+var deploymentOnly = []string{"crash", "shrink"}
 
 // try applies a manifest, and does to its pods what the options say.
 func (c *cluster) try(ctx context.Context, file string, o options) error {
@@ -130,6 +135,9 @@ func (c *cluster) try(ctx context.Context, file string, o options) error {
 	}
 	for range o.rounds {
 		for _, name := range o.steps {
+			if c.keeps && slices.Contains(deploymentOnly, name) {
+				continue
+			}
 			if err := c.step(ctx, name, steps[name]); err != nil {
 				return err
 			}
@@ -246,8 +254,7 @@ const formName = "bench/form"
 // update has all pods replaced, as kubectl rollout restart does.
 func (c *cluster) update(ctx context.Context) error {
 	c.form = strconv.FormatInt(int64(now()), 10)
-	if err := c.api.patch(ctx, c.controller, mergeType, map[string]any{"spec": map[string]any{"template": map[string]any{
-		"metadata": map[string]any{"annotations": map[string]string{formName: c.form}}}}}); err != nil {
+	if err := c.setForm(ctx, c.form); err != nil {
 		return err
 	}
 	return c.settled(ctx, replicas)

@@ -1,0 +1,132 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// The steps in this file are for the Deployment, whose cell depends on which pods have votes.
+
+const (
+	crashForm  = "crash"         // the kubelet kills the processes of such pods
+	crashAfter = 5 * time.Second // after each start
+
+	// handOverMax is the longest time without a leader in these steps. It is shorter than a lease.
+	handOverMax = 5 * time.Second
+)
+
+// setForm changes the template of the pods. An earlier form brings the earlier ReplicaSet back, as
+// kubectl rollout undo does.
+func (c *cluster) setForm(ctx context.Context, form string) error {
+	annotations := map[string]any{formName: nil}
+	if form != "" {
+		annotations[formName] = form
+	}
+	template := map[string]any{"metadata": map[string]any{"annotations": annotations}}
+	return c.api.patch(ctx, c.controller, mergeType, map[string]any{"spec": map[string]any{"template": template}})
+}
+
+// rollOutCrash rolls out a version that crashes, and undoes that when a pod has been restarted twice.
+func (c *cluster) rollOutCrash(ctx context.Context) error {
+	began := now()
+	if err := c.setForm(ctx, crashForm); err != nil {
+		return err
+	}
+	if err := await(ctx, "the crashes", func() error {
+		pods, err := c.pods(ctx)
+		if err == nil && !slices.ContainsFunc(pods, func(p podObject) bool {
+			return p.Metadata.Annotations[formName] == crashForm && p.restarts() >= 2
+		}) {
+			return errors.New("no pod has been restarted twice")
+		}
+		return err
+	}); err != nil {
+		return err
+	}
+	if err := c.setForm(ctx, c.form); err != nil {
+		return err
+	}
+	if err := c.settled(ctx, replicas); err != nil {
+		return err
+	}
+	return c.wantLeaderSince(began)
+}
+
+// shrink scales to 16 pods, then to 9 so that all seven voters end at once, and then back.
+func (c *cluster) shrink(ctx context.Context) error {
+	began := now()
+	if err := c.scale(ctx, 16); err != nil {
+		return err
+	}
+	var voters []string
+	if err := await(ctx, "seven voters", func() (err error) {
+		voters, err = c.voters(ctx)
+		if err == nil && len(voters) != 7 {
+			return fmt.Errorf("the voters are %q", voters)
+		}
+		return err
+	}); err != nil {
+		return err
+	}
+	first := map[string]any{"annotations": map[string]string{"controller.kubernetes.io/pod-deletion-cost": "-1"}}
+	for _, name := range voters {
+		if err := c.api.patch(ctx, defaultObjects+"/pods/"+name, mergeType, map[string]any{"metadata": first}); err != nil {
+			return err
+		}
+	}
+	if err := c.scale(ctx, 9); err != nil {
+		return err
+	}
+	pods, err := c.pods(ctx)
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(pods, func(p podObject) bool { return slices.Contains(voters, p.Metadata.Name) }) {
+		return errors.New("the controller has kept a voter, although its deletion cost is the lowest")
+	}
+	if err := c.scale(ctx, replicas); err != nil {
+		return err
+	}
+	return c.wantLeaderSince(began)
+}
+
+// voters gives the pods that have votes, by what the first pod knows.
+func (c *cluster) voters(ctx context.Context) (names []string, err error) {
+	pods, err := c.pods(ctx)
+	if err != nil {
+		return nil, err
+	}
+	text, err := c.kubelet.find(pods[0].Metadata.UID).exec("/bin/chubby", "members", "--json")
+	if err != nil {
+		return nil, err
+	}
+	for line := range strings.Lines(text) {
+		var m struct {
+			ID    string
+			Voter bool
+		}
+		if err := json.Unmarshal([]byte(line), &m); err != nil {
+			return nil, err
+		}
+		if m.Voter {
+			names = append(names, m.ID)
+		}
+	}
+	return names, nil
+}
+
+// wantLeaderSince fails if nobody led for longer than a hand-over takes.
+func (c *cluster) wantLeaderSince(began time.Duration) error {
+	_, longest, err := c.periods.since(began)
+	if err == nil && longest > handOverMax {
+		return fmt.Errorf("nobody led for %.1f s", longest.Seconds())
+	}
+	return err
+}
