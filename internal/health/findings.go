@@ -114,6 +114,9 @@ func (s *survey) addresses() []Finding {
 			all[i].Advice, all[i].Cure = true, "no member is missing: leave out the addresses that nobody has any more; this shows where they come from"
 			all[i].Type = []string{s.view.command("config")}
 		}
+		if s.diskless() && down(last[i].Err) && !errors.As(last[i].Err, new(*net.DNSError)) {
+			all[i].Cure, all[i].Type = cureReplicaAddress, nil
+		}
 	}
 	return all
 }
@@ -247,6 +250,9 @@ func (s *survey) quorum() []Finding {
 	if keeper.Dir == "" && keeper.Settings["Expect"] != "" {
 		f.Cure = "start others, if these have ended: then the replicas begin a new cell by themselves within a minute, and what this one stored is lost. " +
 			"If they still run, see why " + list(run) + verb(run, " does", " do") + " not reach them"
+		if addresses, ok := waitsForAddresses(keeper); ok {
+			f.Text, f.Cure = f.Text+", and "+addresses, cureReplicaAddress
+		}
 		return []Finding{f}
 	}
 	if keeper.Dir == "" {
@@ -297,7 +303,9 @@ func (s *survey) silence() []Finding {
 			f.Text += "; " + Plain(w.alone) + " goes on alone, and only its disk has the newest writes"
 		}
 		f.Cure += ". If it ends again its log says why. Only if its disk is lost: start it with an empty directory, and type"
-		if fresh, ok := s.waits(m.ID); ok {
+		if s.diskless() {
+			f.Cure, f.Type = s.cureSilentReplica(m), nil
+		} else if fresh, ok := s.waits(m.ID); ok {
 			f.Text += "; a fresh " + freshText(fresh)
 			f.Cure, f.last = "if its disk is only not mounted, mount it and start "+Plain(m.ID)+" again; if it is lost, let the fresh one take its place", false
 		}
@@ -333,6 +341,7 @@ func (s *survey) freshNodes() []Finding {
 		}
 		told[n.ID] = true
 		f := Finding{Kind: Fresh, Text: Plain(n.ID) + " is in no cell yet", Cure: "see what the log of " + Plain(n.ID) + " says"}
+		addresses, blocked := waitsForAddresses(&n)
 		switch {
 		case s.answersAs(n.ID):
 			f.Text = "two nodes have the ID " + Plain(n.ID) + ": the member, and one that is in no cell yet"
@@ -341,6 +350,10 @@ func (s *survey) freshNodes() []Finding {
 			f.Text += ", and founds none, because JoinOnly is set"
 			f.Cure = "mount the disk of " + Plain(n.ID) + ", if it is not mounted. If the disks of all members are lost, restore a backup. " +
 				"Only if there was never a cell, start it without JoinOnly"
+		case blocked:
+			f.Text, f.Cure = f.Text+": "+addresses, cureReplicaAddress
+		case n.Waits != "" && s.diskless():
+			f.Text, f.Cure = f.Text+": "+Plain(n.Waits), "wait a few seconds. If it stays so, see that at least Expect replicas run, all with the same settings"
 		case n.Waits != "":
 			f.Text, f.Cure = f.Text+": "+Plain(n.Waits), "start what "+Plain(n.ID)+" waits for, at the address that it names. The rest happens by itself"
 		}

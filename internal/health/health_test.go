@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/fault"
 )
 
 var update = flag.Bool("update", false, "rewrite the pages in testdata, to be read before they are kept")
@@ -246,6 +247,22 @@ func TestPages(t *testing.T) {
 			f.leaderless()
 			f.lose(refused, 0, 1, 2)
 			f.status(0).Dir, f.status(0).Settings["Expect"] = "", "3"
+			return f
+		}},
+		{"a replica without a disk is silent", Degraded, []Kind{Silent}, func() *fixture {
+			f := healthy(3)
+			f.lose(refused, 5*time.Second, 2)
+			for i := range 2 {
+				f.status(i).Dir, f.status(i).Settings["Expect"] = "", "3"
+			}
+			return f
+		}},
+		{"a pod without a process holds the last replica", NoMajority, []Kind{LostQuorum}, func() *fixture {
+			f := healthy(3)
+			f.leaderless()
+			f.lose(refused, 0, 1, 2)
+			f.status(0).Dir, f.status(0).Settings["Expect"] = "", "3"
+			f.status(0).Waits = "no new cell is founded while nobody answers at 10.0.0.7:8900; " + fault.CureNoProcess
 			return f
 		}},
 		{"nobody is elected", NoLeader, []Kind{LostQuorum}, func() *fixture {

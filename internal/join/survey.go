@@ -24,6 +24,7 @@ func (r *Registrar) survey() {
 		every := IntervalMax
 		if r.inContact() {
 			ledAt, every = time.Now(), rivalsEvery
+			r.setObstacle(nil)
 		}
 		if time.Since(looked) < every {
 			continue
@@ -56,6 +57,9 @@ func (r *Registrar) future(ledAt time.Time) error {
 	}
 	if all && time.Since(ledAt) > r.c.Patience && s.majorityGone(r.resolver.known(), round) {
 		return fmt.Errorf("%w: most members of this node's cell have ended, and kept nothing with which they could come back; start the process again: it founds a new cell with the others, or joins theirs", fault.ErrNoQuorum)
+	}
+	if time.Since(ledAt) > r.c.Patience {
+		r.setObstacle(silentAddresses(r.resolver.known(), round))
 	}
 	return nil
 }
