@@ -50,7 +50,7 @@ func lockFile(path string) (release func() error, err error) {
 	}
 	db, err := openBoltReader(path, readAhead{})
 	switch {
-	case errors.Is(err, fault.ErrInUse):
+	case errors.Is(err, fault.ErrInUse), isShortage(err):
 		return nil, err
 	case err != nil:
 		return func() error { return nil }, nil

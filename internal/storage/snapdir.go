@@ -60,7 +60,12 @@ func openSnapDir(dir string, log *boltLogFile) (d *snapDir, err error) {
 	older, err := olderFiles(dir)
 	for _, name := range older {
 		// A file that is damaged, or only repeats another one, is listed as an incomplete snapshot, so that the store removes it.
-		if before := len(d.found); d.scan(name) != nil || len(d.found) == before {
+		before := len(d.found)
+		scanErr := d.scan(name)
+		if isShortage(scanErr) {
+			return nil, scanErr
+		}
+		if scanErr != nil || len(d.found) == before {
 			d.found, d.names[name] = append(d.found, snapRecord{id: name, older: true}), name
 		}
 	}
@@ -205,6 +210,12 @@ func (d *snapDir) complete(id string, meta []byte) error {
 	if err := errors.Join(w.write(id, 0, nil, meta), w.close()); err != nil {
 		return err
 	}
+	// The directory is opened first. A lack of descriptors then costs this snapshot and nothing else.
+	dir, err := openForSync(d.dir)
+	if err != nil {
+		return err
+	}
+	defer dir.close()
 	if err := d.inTurn(func() error {
 		err := os.Rename(w.path, d.path(snapFileName))
 		if err == nil {
@@ -215,7 +226,7 @@ func (d *snapDir) complete(id string, meta []byte) error {
 	}); err != nil {
 		return err
 	}
-	if err := syncDir(d.dir); err != nil {
+	if err := dir.sync(); err != nil {
 		return fmt.Errorf("%s: %w: %w", d.path(snapFileName), errNameLost, err)
 	}
 	return nil
