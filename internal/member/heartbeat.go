@@ -74,14 +74,16 @@ func (n *Node) blockedLimit() time.Duration { return max(10*time.Second, 5*n.tra
 // packets. Nothing can be committed then, and nobody would elect another leader. The node stays if the others are no majority without it.
 func (n *Node) stepDownIfBlocked() {
 	voters := n.Voters()
-	take, others := 0, 0 // those who take entries, this node too; those who answer, without it
+	take, others := 0, 0 // those who take entries, this node too; those who run, without it
 	var blocked []string
+	var unheard []raft.ServerID
 	for _, id := range voters {
 		if id == n.server {
 			take++
 			continue
 		}
 		if _, silent, ok := n.transport.Matched(id); !ok || silent > n.transport.Silence() {
+			unheard = append(unheard, id)
 			continue
 		}
 		others++
@@ -91,7 +93,15 @@ func (n *Node) stepDownIfBlocked() {
 			blocked = append(blocked, transport.NodeID(id))
 		}
 	}
-	if len(blocked) == 0 || 2*take > len(voters) || 2*others <= len(voters) {
+	if len(blocked) == 0 || 2*take > len(voters) {
+		return
+	}
+	for _, id := range unheard {
+		if n.transport.RunsUnreached(id) {
+			others++
+		}
+	}
+	if 2*others <= len(voters) {
 		return
 	}
 	n.log.Warn("leadership given up", "cause", "heartbeats arrive, and for "+n.blockedLimit().String()+" nothing larger has",

@@ -24,6 +24,9 @@ type progress struct {
 	taking uint64    // last entry of the snapshot that it was sent last, in this term
 	given  int64     // size of that; 0 = it was sent none
 	owed   time.Time // since when entries wait to be taken, and no part of any has been; zero = none wait. See Blocked
+
+	needsSnapshot bool // what waits to be taken is a snapshot
+	snapshotLost  bool // the last stream with that snapshot broke before anything was known to move
 }
 
 // sends notes that raft sends args to the peer.
@@ -64,6 +67,7 @@ func (p *peer) acked(term, index, entryTerm uint64, success bool) bool {
 	defer p.mu.Unlock()
 	g := &p.mu.progress
 	g.heard, g.owed = time.Now(), time.Time{}
+	g.needsSnapshot, g.snapshotLost = false, false
 	if !success || g.term != term {
 		return false
 	}

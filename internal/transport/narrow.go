@@ -22,13 +22,48 @@ const (
 
 var errNarrow = errors.New("short messages arrive, and long ones are lost; check the MTU, and firewalls that drop large packets")
 
+// carriesAge returns the age that a stream reaches only if something gets through on it.
+func (t *Transport) carriesAge(p purpose) time.Duration {
+	if p == wire.Snapshot {
+		return snapshotSilence + carriesAfter*t.streamTimeout
+	}
+	return carriesAfter * t.streamTimeout
+}
+
+// carries reports whether the link has an open stream, and whether its age shows that data moves.
+func (l *link) carries() (open, moves bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.mu.s != nil, l.mu.s != nil && l.mu.s.age() > l.t.carriesAge(l.purpose)
+}
+
+// beginSnapshot notes that a snapshot waits for the peer.
+func (p *peer) beginSnapshot(args *raft.InstallSnapshotRequest) {
+	p.sends(&raft.AppendEntriesRequest{RPCHeader: args.RPCHeader, Term: args.Term})
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.progress.needsSnapshot = true
+}
+
+// endSnapshot notes how the sending of a snapshot ended. Only a stream that broke early counts
+// against the line. A refusal, or a snapshot that this node could not read, does not.
+func (p *peer) endSnapshot(s *Stream, err error) {
+	var refused *RemoteError
+	broke := err != nil && !errors.As(err, &refused) && s.ctx.Err() != nil
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	g := &p.mu.progress
+	g.snapshotLost = broke && s.age() <= p.t.carriesAge(wire.Snapshot)
+	if !g.snapshotLost {
+		g.owed = time.Time{}
+	}
+}
+
 // judge notes how a stream ended. If again and again none lasts on which something is asked, though each could be opened, then what is large
 // is lost on this way, and another one may do. Called with l.mu held.
 func (l *link) judge(s *Stream, lived time.Duration) {
 	switch {
-	case l.purpose == wire.Snapshot:
-		return
-	case lived > carriesAfter*l.t.streamTimeout:
+	case errors.Is(s.Reason(), errSnapshotDone), lived > l.t.carriesAge(l.purpose):
 		l.mu.losses = 0
 		if l.purpose == wire.Append {
 			l.p.carried()
@@ -60,7 +95,7 @@ func (p *peer) narrow(relayed bool) {
 // errRests means that this node has given up leadership a moment ago.
 var errRests = errors.New("leadership was given up")
 
-// Blocked tells for how long a server has answered heartbeats, while entries waited for it and no part of any arrived. However slow its line or
+// Blocked tells for how long a server has answered heartbeats, while entries or a snapshot waited for it and no part of any arrived. However slow its line or
 // its disk is, 0 is the answer as long as something moves.
 func (t *Transport) Blocked(id raft.ServerID) time.Duration {
 	t.mu.Lock()
@@ -69,13 +104,15 @@ func (t *Transport) Blocked(id raft.ServerID) time.Duration {
 	if p == nil {
 		return 0
 	}
-	l := p.links[wire.Append]
-	l.mu.Lock()
-	carries := l.mu.s != nil && l.mu.s.age() > carriesAfter*t.streamTimeout
-	l.mu.Unlock()
+	_, carries := p.links[wire.Append].carries()
+	sendsSnapshot, snapshotMoves := p.links[wire.Snapshot].carries()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	g := &p.mu.progress
+	if g.needsSnapshot {
+		// Nothing tells whether a young stream carries, so it is trusted unless the last one was lost.
+		carries = snapshotMoves || sendsSnapshot && !g.snapshotLost
+	}
 	if carries || g.owed.IsZero() || g.term != t.leads.Load() || time.Since(g.heard) > t.streamTimeout {
 		return 0
 	}

@@ -34,6 +34,7 @@ type line struct {
 	fault     error     // why the peer did not answer when it was dialled last; nil = it did
 	at        time.Time // when that was; after faultLasts it says nothing, since a line that is needed is tried all the time
 	notBefore time.Time // it is not tried again before, because it loses what is large
+	ran       time.Time // when its process was last seen to run, while no handshake ended
 	told      bool      // that it is broken
 	pause     time.Duration
 	next      time.Time // nobody is asked for a relay before
