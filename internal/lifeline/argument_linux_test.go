@@ -3,6 +3,7 @@ package lifeline
 import (
 	"bufio"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -187,11 +188,65 @@ func TestSegmentFromBeforeTheKey(t *testing.T) {
 	}
 }
 
+// The same with a real FIN for the place where the arming will end. It takes root to make one.
+func TestFINFromBeforeTheKey(t *testing.T) {
+	raw, err := net.DialIP("ip4:tcp", nil, &net.IPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		t.Skip(err)
+	}
+	defer raw.Close()
+	holder, member := connect(t)
+	const receiveQueue, sendQueue = 1, 2
+	var next [3]uint32 // sequence numbers, by queue
+	err = holder.Socket.(*kernelSocket).control(func(fd int) error {
+		err := unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_REPAIR, unix.TCP_REPAIR_ON)
+		for _, queue := range []int{receiveQueue, sendQueue} {
+			err = errors.Join(err, unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_REPAIR_QUEUE, queue))
+			seq, _ := unix.GetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_QUEUE_SEQ)
+			next[queue] = uint32(seq)
+		}
+		return errors.Join(err, unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_REPAIR, unix.TCP_REPAIR_OFF_NO_WP))
+	})
+	if err != nil {
+		t.Skip(err)
+	}
+	be := binary.BigEndian
+	fin := be.AppendUint16(nil, uint16(holder.Stream.LocalAddr().(*net.TCPAddr).Port))
+	fin = be.AppendUint16(fin, uint16(member.Stream.LocalAddr().(*net.TCPAddr).Port))
+	fin = be.AppendUint32(fin, next[sendQueue]+keyBytes+1+nonceBytes+messageBytes)
+	fin = append(be.AppendUint32(fin, next[receiveQueue]), 5<<4, 0x11, 1, 0, 0, 0, 0, 0)
+	sum := uint32(2*(0x7f00+1) + unix.IPPROTO_TCP + len(fin))
+	for word := range slices.Chunk(fin, 2) {
+		sum += uint32(be.Uint16(word))
+	}
+	sum = sum&0xffff + sum>>16
+	be.PutUint16(fin[16:], ^uint16(sum+sum>>16))
+	must[int](t)(raw.Write(fin))
+
+	go func() {
+		if armAsHolder(holder, false) == nil {
+			_, _ = holder.Stream.Write(appendMessage(nil, opName, 7)) // the FIN is next in order
+		}
+	}()
+	if _, err := armAsMember(member); err == nil {
+		wantNoProof(t, member)
+	}
+}
+
 func TestKernelThatIgnoresKeys(t *testing.T) {
 	holder, _ := connect(t)
 	ignore := func(int, int, int, *unix.TCPMD5Sig) error { return nil }
 	if _, err := newKernelSocket(holder.Stream, ignore); !errors.Is(err, ErrUnsupported) {
 		t.Errorf("a kernel that accepts every key and keeps none: %v", err)
+	}
+	fips := func(_, _, _ int, key *unix.TCPMD5Sig) error {
+		if key.Keylen == 0 {
+			return unix.ENOENT
+		}
+		return unix.EOPNOTSUPP
+	}
+	if _, err := newKernelSocket(holder.Stream, fips); !errors.Is(err, ErrUnsupported) {
+		t.Errorf("a kernel in FIPS mode: %v", err)
 	}
 }
 

@@ -16,6 +16,8 @@ import (
 // the sessions stay the same. It also ends a lifeline whose other machine is gone for 15 s.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 5}
 
+var errNoSignatures = fmt.Errorf("%w: the kernel does not sign TCP segments (gVisor, FIPS mode, or Linux before 5.8)", ErrUnsupported)
+
 // Supported returns ErrUnsupported if this system can have no lifelines. On Linux only a socket can
 // tell; see KernelSocket.
 func Supported() error { return nil }
@@ -60,7 +62,10 @@ func newKernelSocket(conn net.Conn, setOption func(int, int, int, *unix.TCPMD5Si
 // inspect learns what the socket is, and tests that the kernel keeps keys for it.
 func (s *kernelSocket) inspect(fd int) error {
 	protocol, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PROTOCOL)
-	if err != nil || protocol != unix.IPPROTO_TCP {
+	if err != nil || protocol == 0 {
+		return errNoSignatures // a kernel that does not even tell
+	}
+	if protocol != unix.IPPROTO_TCP {
 		return fmt.Errorf("%w: the socket is not plain TCP", ErrUnsupported)
 	}
 	s.domain, err = unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
@@ -69,7 +74,12 @@ func (s *kernelSocket) inspect(fd int) error {
 	}
 	err = s.setKey(fd, s.wildcards()[0], nil)
 	if !errors.Is(err, unix.ENOENT) {
-		return fmt.Errorf("%w: the kernel does not sign TCP segments (gVisor, FIPS mode, or Linux before 5.8)", ErrUnsupported)
+		return errNoSignatures
+	}
+	// FIPS mode refuses only to set a key. This one is for an address that no peer has.
+	unused := unix.TCPMD5Sig{Addr: s.wildcards()[0], Keylen: 1}
+	if errors.Is(s.setOption(fd, unix.IPPROTO_TCP, unix.TCP_MD5SIG, &unused), unix.EOPNOTSUPP) {
+		return errNoSignatures
 	}
 	s.cookie, err = unix.GetsockoptUint64(fd, unix.SOL_SOCKET, unix.SO_COOKIE)
 	return os.NewSyscallError("getsockopt", err)
