@@ -29,14 +29,15 @@ func loadDialEnv(env []string) (DialOptions, error) {
 		return DialOptions{}, err
 	}
 	o := DialOptions{
-		Cell:         node.Cell,
-		TLS:          node.TLS,
-		Secret:       node.Secret,
-		Insecure:     node.Insecure,
-		CacheBytes:   node.CacheBytes,
-		SessionLease: node.SessionLease,
-		GracePeriod:  node.GracePeriod,
-		Logger:       node.Logger,
+		Cell:           node.Cell,
+		TLS:            node.TLS,
+		Secret:         node.Secret,
+		Insecure:       node.Insecure,
+		CacheBytes:     node.CacheBytes,
+		SessionLease:   node.SessionLease,
+		GracePeriod:    node.GracePeriod,
+		ReleaseOnCrash: node.ReleaseOnCrash,
+		Logger:         node.Logger,
 	}
 	vars := []environ.Var{
 		{Name: "CHUBBY_ADDRS", Set: environ.List(&o.Addrs)},

@@ -19,7 +19,7 @@ func TestDialEnvSetsEveryField(t *testing.T) {
 	o, err := loadDialEnv([]string{
 		"CHUBBY_ADDRS= a:1, b:2 ", "CHUBBY_CELL=orders", "CHUBBY_SECRET_FILE=" + secret, "CHUBBY_INSECURE=true",
 		"CHUBBY_MAX_RETRIES=3", "CHUBBY_CACHE_BYTES=1MiB", "CHUBBY_SESSION_LEASE=5s", "CHUBBY_GRACE_PERIOD=1m",
-		"CHUBBY_JOIN=other:1",
+		"CHUBBY_JOIN=other:1", "CHUBBY_RELEASE_ON_CRASH=true",
 	})
 	if err != nil || !slices.Equal(o.Addrs, []string{"a:1", "b:2"}) || len(o.Secret) != 40 || o.MaxRetries != 3 {
 		t.Fatalf("%v, %v", o, err)

@@ -19,7 +19,7 @@ type PastEvent struct {
 	Who    string        // the node or session that it is about
 	Before string        `json:",omitempty"` // who led before
 	Path   string        `json:",omitempty"` // the lock that it is about
-	Locks  int           `json:",omitempty"` // of PastExpired: how many locks the session held
+	Locks  int           `json:",omitempty"` // of PastExpired and PastCrashed: how many locks the session held
 	Lasted time.Duration `json:",omitempty"` // of PastLeader: for how long nobody had led the cell; of PastNoLeader and PastSilent: for how long it was so
 	Open   bool          `json:",omitempty"` // it is still so
 	More   int           `json:",omitempty"` // how many events of this Kind are left out that happened in the same minute
@@ -35,6 +35,7 @@ const (
 	PastSilent   PastKind = "silent"    // the member Who did not answer the cell leader
 	PastElected  PastKind = "elected"   // Who won the election at Path
 	PastExpired  PastKind = "expired"   // the session Who ended because its lease ran out; Path is one of the locks that it held
+	PastCrashed  PastKind = "crashed"   // as PastExpired, but the session ended with its process; see Options.ReleaseOnCrash
 )
 
 // Minute tells how many writes the cell leader brought into the log in one minute, and how long they took there.
@@ -46,7 +47,14 @@ type Minute struct {
 }
 
 func pastOf(h *monitor.History) (past []PastEvent) {
-	kinds := [...]PastKind{monitor.Led: PastLeader, monitor.Leaderless: PastNoLeader, monitor.Silent: PastSilent, monitor.Elected: PastElected, monitor.Expired: PastExpired}
+	kinds := [...]PastKind{
+		monitor.Led:        PastLeader,
+		monitor.Leaderless: PastNoLeader,
+		monitor.Silent:     PastSilent,
+		monitor.Elected:    PastElected,
+		monitor.Expired:    PastExpired,
+		monitor.Crashed:    PastCrashed,
+	}
 	for _, e := range h.LastHour() {
 		past = append(past, PastEvent{kinds[e.Kind], e.At, e.Who, e.Before, e.Path, int(e.Locks), e.Lasted, e.Open, int(e.More)})
 	}

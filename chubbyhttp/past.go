@@ -76,7 +76,7 @@ func pastOf(r *round, o *chubby.Overview) (v past) {
 			x.Icon = "lead"
 		case e.Kind == chubby.PastNoLeader, e.Kind == chubby.PastSilent && e.Open:
 			x.Level, x.Icon = "bad", "bad"
-		case e.Kind == chubby.PastSilent, e.Kind == chubby.PastExpired:
+		case e.Kind == chubby.PastSilent, e.Kind == chubby.PastExpired, e.Kind == chubby.PastCrashed:
 			x.Level, x.Icon = "warn", "warn"
 		}
 		v.Events = append(v.Events, x)
@@ -120,7 +120,7 @@ func lanes(events []chubby.PastEvent, s *chubby.Status, now time.Time) []lane {
 			silent.Bars = append(silent.Bars, barOf(at, percent(e.Time.Add(e.Lasted), now), "s", ""))
 		case chubby.PastElected:
 			passed.Bars = append(passed.Bars, barOf(at, at, "t", ""))
-		case chubby.PastExpired:
+		case chubby.PastExpired, chubby.PastCrashed:
 			expired.Bars = append(expired.Bars, barOf(at, at, "x", ""))
 		}
 	}

@@ -40,7 +40,8 @@ package cache
 // leadership that is newer than the receipt, and a session whose end has not been decided. The step also extends the session's lease
 // beyond the cache lease, so no session expires while its client's cache lease runs. When a Client ends its session itself, it drops
 // everything first (Client.uncache). So nothing is cached under a session that has ended, and the leader stops waiting for its client
-// (Registry.Ended).
+// (Registry.Ended). A session that ends by a lifeline may end within its cache lease, but then the process has ended, and its cache
+// with it. The leader does not rely on that before the end: the command waits for the dead client like any other.
 //
 // # Why a cached Get is linearizable
 //

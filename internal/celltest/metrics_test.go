@@ -292,7 +292,7 @@ func TestAlertsNameMetrics(t *testing.T) {
 				}
 			}
 		}
-	}, tlsOf(t))
+	}, tlsOf(t), releaseOnCrash)
 }
 
 // The leader tells who waits for the place of a member, and for how long; nobody waits once it is given.

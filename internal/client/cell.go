@@ -494,7 +494,9 @@ func (r *Cell) Close() error {
 	}
 	defer close(r.done)
 	owner := r.owner.Load()
-	if owner != nil {
+	mortal, ok := r.opts.Network.(hook.Mortal)
+	died := ok && mortal.Death() != hook.Alive // in a test
+	if owner != nil && !died {
 		(*owner).EndSessions()
 	}
 	close(r.halt)

@@ -17,7 +17,7 @@ func (s *survey) findings() []Finding {
 	var wrong, advice []Finding
 	for _, look := range []func() []Finding{
 		s.quorum, s.refusals, s.lostDisks, s.twins, s.addresses, s.otherCells, s.silence, s.pair, s.freshNodes, s.unready, s.spares, s.elections, s.littleDisks, s.slowDisks,
-		s.certificates, s.clocks, s.releases, s.options, s.states, s.unnamed, s.founders,
+		s.certificates, s.clocks, s.releases, s.options, s.states, s.unnamed, s.uncovered, s.founders,
 	} {
 		for _, f := range look() {
 			if f.Advice {

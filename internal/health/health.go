@@ -77,6 +77,7 @@ const (
 	Clocks      Kind = "clocks"      // they differ
 	Releases    Kind = "releases"    // they differ, or options do
 	Unnamed     Kind = "cell name"   // the settings do not have it
+	Uncovered   Kind = "crash"       // a process with ReleaseOnCrash has no lifeline
 	Founders    Kind = "join only"   // members could found a cell anew
 	OtherState  Kind = "other state" // a member has not the state that it should have
 )

@@ -97,6 +97,9 @@ func (s *survey) lines() []Line {
 	if best := s.best(); best != nil {
 		add("holders", "%s, %d waiting, %s, %d expired in the last hour",
 			plural(best.Locks, "lock", "locks"), best.Waiters, plural(best.Sessions, "session", "sessions"), best.Expired)
+		if line := s.crashLine(); line != "" {
+			add("crashes", "%s", line)
+		}
 		if disk := s.disks(); disk != "" {
 			add("disk", "%s", disk)
 		}

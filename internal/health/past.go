@@ -39,8 +39,11 @@ func Past(e chubby.PastEvent) string {
 		if text = path + ": " + who + " leads"; before != "" {
 			text = path + " passed from " + before + " to " + who
 		}
-	case chubby.PastExpired:
+	case chubby.PastExpired, chubby.PastCrashed:
 		text = "the session of " + who + " expired"
+		if e.Kind == chubby.PastCrashed {
+			text = "the process of " + who + " ended"
+		}
 		if path != "" {
 			text += ", which held " + path
 		}

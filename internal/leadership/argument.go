@@ -70,6 +70,8 @@ package leadership
 // The expiry command names the term and has no effect in another, so a deposed leader's decision that is still queued ends
 // nothing. After its barrier, a new leader gives every session a full lease.
 //
+// A session whose process is proved to have ended needs none of this (Term.EndCrashed; argument.go in internal/lifeline).
+//
 // Timers stop while a machine is suspended. So Lock.Context().Err and Lock.Err compare the deadline with the clock when they are
 // called, using CLOCK_BOOTTIME where it exists. This needs a system call only if the machine may have slept (bootClock). The
 // keeper checks too: every 50 ms while locks are held, and otherwise at each deadline.

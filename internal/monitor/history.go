@@ -17,6 +17,7 @@ const (
 	Silent                     // the member Who does not answer the cell leader
 	Expired                    // the session Who ended with its lease, and with it the lock at Path and Locks-1 others
 	Elected                    // Who leads at Path, after Before if that is not ""
+	Crashed                    // as Expired, but the session ended because its process had
 )
 
 // Event is one thing that happened. As LastHour returns it, it takes eventBytes at most.

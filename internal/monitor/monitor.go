@@ -46,6 +46,7 @@ type Monitor struct {
 	Writes        meter.Minutes // while the node led the cell
 	LeaderChanges meter.Total   // without the first leader that the node saw
 	Expired       meter.Total   // sessions whose lease ran out after the node had caught up with the cell
+	Crashed       meter.Total   // the same for sessions whose process was proved to have ended
 	Overloaded    meter.Total   // calls that were refused because of a queue, or a limit on what runs at once
 	NoSpace       meter.Total   // calls that were refused because of a limit on what is stored
 

@@ -19,15 +19,20 @@ const (
 // Applied counts and remembers expired sessions and elections, and on the cell leader it logs the expired sessions; see
 // member.Listener. It looks at each event once. It reads more only for the few events that get a line or a place in the history.
 func (m *Monitor) Applied(b member.Batch) {
-	expired, listsChanged := 0, false
+	expired, crashed, listsChanged := 0, 0, false
 	for i := range b.Events {
 		listsChanged = listsChanged || b.Events[i].ChangesLists()
 		switch e := &b.Events[i]; {
 		case e.Expired:
 			expired++
-			if b.Current && m.LockHistory.room(Expired) {
+			kind := Expired
+			if e.Crashed {
+				kind = Crashed
+				crashed++
+			}
+			if b.Current && m.LockHistory.room(kind) {
 				locks := released(b.Events[:i], e.Session)
-				ended := Event{Kind: Expired, Who: nameOf(e.Session, &b), Locks: int32(len(locks))}
+				ended := Event{Kind: kind, Who: nameOf(e.Session, &b), Locks: int32(len(locks))}
 				m.noteLockEvent(&b, firstRelease(b.Events[:i], e.Session), ended)
 			}
 			if b.Leads && expired <= expiredLines {
@@ -47,10 +52,15 @@ func (m *Monitor) Applied(b member.Batch) {
 		m.LockHistory.HideUnreadable(b.After)
 	}
 	if b.Current {
-		m.Expired.Add(expired)
+		m.Expired.Add(expired - crashed)
+		m.Crashed.Add(crashed)
 	}
 	if b.Leads && expired > expiredLines {
-		m.log.Warn("sessions expired", "more", expired-expiredLines)
+		message := "sessions expired"
+		if crashed == expired {
+			message = "sessions ended with their process"
+		}
+		m.log.Warn(message, "more", expired-expiredLines)
 	}
 }
 
@@ -61,7 +71,10 @@ func (m *Monitor) logExpired(b *member.Batch, i int) {
 		return
 	}
 	name := cmp.Or(v.Name, fmt.Sprintf("%s, session %d", v.Principal, v.ID))
-	attrs := []any{"name", name, "silent", round(leadership.Silence(v.Lease))}
+	message, attrs := "session expired", []any{"name", name, "silent", round(leadership.Silence(v.Lease))}
+	if b.Events[i].Crashed {
+		message, attrs = "session ended with its process", []any{"name", name}
+	}
 	paths := released(b.Events[:i], v.ID)
 	if len(paths) > 0 {
 		attrs = append(attrs, "locks", notice.List(paths, expiredPaths)) // it sorts paths
@@ -76,7 +89,7 @@ func (m *Monitor) logExpired(b *member.Batch, i int) {
 			}
 		}
 	}
-	m.c.Logger.Warn("session expired", attrs...) // limited: a client that is cut off again and again loses a session each time
+	m.c.Logger.Warn(message, attrs...) // limited: a client that is cut off again and again loses a session each time
 }
 
 // released returns the paths of the locks that a session released.

@@ -93,11 +93,18 @@ type conn struct {
 
 var _ transport.ClientHandler = (*conn)(nil)
 
+// Principal returns the name that a dialled client has proved.
+func (g *Clients) Principal(from transport.PeerInfo) string {
+	if g.TLS && len(from.Names) > 0 {
+		return from.Names[0]
+	}
+	return anonymous
+}
+
 // Admit takes a stream that was let in.
 func (g *Clients) Admit(s *transport.Stream) (transport.ClientHandler, error) {
-	principal, who := anonymous, s.Host()
+	principal, who := g.Principal(s.Other()), s.Host()
 	if g.TLS && len(s.Other().Names) > 0 {
-		principal = s.Other().Names[0]
 		who = principal
 	}
 	if err := rule.CheckName(principal); err != nil {

@@ -190,10 +190,15 @@ func (n *names) turn(ips []string) []string {
 
 // dial connects to addr.
 func (t *Transport) dial(ctx context.Context, addr string) (net.Conn, error) {
+	return t.dialWith(ctx, addr, t.c.Network.Dial)
+}
+
+// dialWith looks up the name in addr, and connects with dial.
+func (t *Transport) dialWith(ctx context.Context, addr string, dial func(context.Context, string) (net.Conn, error)) (net.Conn, error) {
 	one := func(ctx context.Context, addr string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, t.dialTimeout)
 		defer cancel()
-		return t.c.Network.Dial(ctx, addr)
+		return dial(ctx, addr)
 	}
 	host, port, ok := t.names.named(addr)
 	if !ok {

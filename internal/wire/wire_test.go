@@ -301,7 +301,7 @@ func TestPurposes(t *testing.T) {
 		}
 	}
 	for p := wire.Purpose(0); p < 9; p++ {
-		if want := p >= wire.Control && p <= wire.Relay; p.Valid() != want {
+		if want := p >= wire.Control && p <= wire.Lifeline; p.Valid() != want {
 			t.Errorf("%s: Valid() = %v", p, p.Valid())
 		}
 	}

@@ -1,0 +1,69 @@
+package chubbytest
+
+import (
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/hook"
+)
+
+// Kill ends the process of node i like kill -9 or a panic: its machine runs on, and its disk keeps
+// everything. With Options.ReleaseOnCrash the cell ends its sessions at once, or, if the node is cut
+// off, when the network heals soon enough. Without the option they wait for their leases, as after
+// [Cell.Crash].
+func (c *Cell) Kill(i int) {
+	c.tb.Helper()
+	n := c.down(i)
+	if n == nil {
+		return
+	}
+	c.mu.Lock()
+	c.seat(i).hooks.Abrupt.Store(true)
+	c.mu.Unlock()
+	c.endProcess(n.Client, hook.Killed)
+}
+
+// KillClient is [Cell.Kill] for a Client that [Cell.Dial] or [Cell.DialWith] has returned.
+func (c *Cell) KillClient(client *chubby.Client) {
+	c.tb.Helper()
+	c.endDialled(client, hook.Killed)
+}
+
+// CrashClient ends a dialled Client like a power cut. Its sessions wait for their leases, also with
+// DialOptions.ReleaseOnCrash.
+func (c *Cell) CrashClient(client *chubby.Client) {
+	c.tb.Helper()
+	c.endDialled(client, hook.PoweredOff)
+}
+
+func (c *Cell) endDialled(client *chubby.Client, how hook.Death) {
+	c.tb.Helper()
+	for _, n := range c.Nodes() {
+		if n.Client == client {
+			c.tb.Fatal("chubbytest: this is the Client of a node; use Kill or Crash")
+		}
+	}
+	c.endProcess(client, how)
+}
+
+// endProcess tells the network how the process of client ends, and closes client.
+func (c *Cell) endProcess(client *chubby.Client, how hook.Death) {
+	c.tb.Helper()
+	c.mu.Lock()
+	network, ok := c.mu.networks[client].(interface{ Die(hook.Death) })
+	c.mu.Unlock()
+	if !ok {
+		c.tb.Fatal("chubbytest: the Client is not of this cell, or its Network was changed")
+	}
+	network.Die(how)
+	if err := client.Close(); err != nil {
+		c.tb.Errorf("chubbytest: %v", err)
+	}
+}
+
+func (c *Cell) noteNetwork(client *chubby.Client, network chubby.Network) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.networks == nil {
+		c.mu.networks = make(map[*chubby.Client]chubby.Network)
+	}
+	c.mu.networks[client] = network
+}

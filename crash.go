@@ -1,0 +1,129 @@
+package chubby
+
+import (
+	"context"
+	"net"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/command"
+	"github.com/chubbygo/chubby/internal/lifeline"
+	"github.com/chubbygo/chubby/internal/member"
+	"github.com/chubbygo/chubby/internal/transport"
+	"github.com/chubbygo/chubby/internal/wire"
+)
+
+// CrashStatus says whether a crash of a process frees its locks at once; see [Options.ReleaseOnCrash].
+type CrashStatus struct {
+	Set       bool     // the process has ReleaseOnCrash
+	Covered   bool     // if it crashed now, its sessions would not wait for their leases
+	Lifelines []string // IDs of the members that would learn of the crash
+	Trouble   string   // why it is not covered, such as "to b, c: a proxy or NAT is in between"; "" if it is, or not Set
+}
+
+// CrashStatus tells whether a crash of this process would end the Client's sessions at once. The call
+// is cheap and waits for nothing. A process is covered a few round trips after it has reached the cell.
+//
+// The only voter of a cell is covered without lifelines: its cell stops with it.
+func (c *Client) CrashStatus() CrashStatus { return c.onCrash.status(c.stopped()) }
+
+// crashRelease is what a Client with ReleaseOnCrash has. For other Clients it is nil, and its methods
+// do nothing.
+type crashRelease struct {
+	holder *lifeline.Holder
+	member *member.Node // nil for a dialled Client
+}
+
+func (r *crashRelease) status(stopped bool) CrashStatus {
+	if r == nil {
+		return CrashStatus{}
+	}
+	lifelines, trouble := r.holder.Status()
+	switch {
+	case stopped:
+		return CrashStatus{Set: true, Trouble: ErrClosed.Error()}
+	case r.member != nil && r.member.VotesAlone():
+		return CrashStatus{Set: true, Covered: true}
+	case trouble != nil:
+		return CrashStatus{Set: true, Lifelines: lifelines, Trouble: trouble.Error()}
+	}
+	return CrashStatus{Set: true, Covered: true, Lifelines: lifelines}
+}
+
+// newCrashRelease returns nil without ReleaseOnCrash.
+func (n *Node) newCrashRelease() *crashRelease {
+	if !n.opts.ReleaseOnCrash {
+		return nil
+	}
+	holder := lifeline.NewHolder(lifeline.Config{
+		Members:     n.member.OtherVoters,
+		Dial:        n.transport.DialLifeline,
+		Unsupported: n.transport.LifelinesUnsupported(),
+		Diskless:    n.opts.diskless(),
+		Logger:      n.log,
+	})
+	return &crashRelease{holder: holder, member: n.member}
+}
+
+// startCrashRelease is called when raft runs.
+func (n *Node) startCrashRelease() {
+	if n.crash == nil {
+		return
+	}
+	ctx := n.life.Life()
+	n.life.Go(func() { n.crash.holder.Run(ctx) })
+	n.life.Go(func() {
+		for n.member.EndEarlierSessions(ctx) != nil && n.life.Pause(ctx, time.Second) == nil {
+		}
+	})
+}
+
+// prepareOpening comes before the command that opens a session. So a program that was restarted does
+// not find its own earlier locks in the way, even with TryLock.
+func (r *crashRelease) prepareOpening(ctx context.Context, opening *command.Command) error {
+	if r == nil || r.member == nil {
+		return nil
+	}
+	opening.Nonce = r.member.OwnNonce()
+	return r.member.EndEarlierSessions(ctx)
+}
+
+func (r *crashRelease) addSession(s *Session) {
+	if r != nil {
+		r.holder.Add(uint64(s.id), s.epoch)
+	}
+}
+
+func (r *crashRelease) removeSession(s *Session) {
+	if r != nil {
+		r.holder.Remove(uint64(s.id))
+	}
+}
+
+// watchLifeline is this member's end of the lifeline of another process, whatever this node's own
+// options are. It returns when the lifeline has ended, and the cell has acted on a proof.
+func (n *Node) watchLifeline(ctx context.Context, from transport.PeerInfo, c lifeline.Conn) {
+	principal, clientHost := from.ID, ""
+	if from.ID == "" {
+		principal = n.clients.Principal(from)
+		clientHost, _, _ = net.SplitHostPort(from.Addr)
+	}
+	proof, err := n.lifelines.Watch(c, clientHost)
+	if err != nil {
+		n.log.Debug("a lifeline has ended without a proof", "from", from.Addr, "err", err)
+		return
+	}
+	n.opts.Hooks.Gate.Wait()
+	select {
+	case <-n.member.Running():
+	case <-ctx.Done():
+		return
+	}
+	if n.member.ReportCrash(ctx, wire.Crash{Principal: principal, Sessions: proof.Sessions}) != nil {
+		return // this node stops
+	}
+	if proof.Diskless && from.ID != "" {
+		if err := n.member.RemoveCrashed(ctx, from.Server); err != nil && !n.life.Stopped() {
+			n.log.Info("the cell keeps a member whose process has ended", "member", from.ID, "err", err)
+		}
+	}
+}

@@ -1,0 +1,27 @@
+package wire
+
+// KindCrash is the call by which a member tells the cell leader that a process has ended. It crosses
+// the wire: do not renumber.
+const KindCrash = FirstRPCKind + 20 // a Crash; nothing, when the sessions have ended
+
+// Crash names the sessions of a process that is proved to have ended.
+type Crash struct {
+	Principal string // that the process had proved
+	Sessions  []uint64
+}
+
+// AppendCrash encodes c.
+func AppendCrash(b []byte, c *Crash) []byte {
+	b = putBytes(b, c.Principal)
+	b = le.AppendUint32(b, uint32(len(c.Sessions)))
+	for _, id := range c.Sessions {
+		b = le.AppendUint64(b, id)
+	}
+	return b
+}
+
+// ParseCrash decodes what AppendCrash made.
+func ParseCrash(b []byte) (Crash, error) {
+	d := newDecoder(b)
+	return finish(&d, Crash{Principal: d.string(), Sessions: list(&d, sessionBytes, d.Uint64)})
+}
