@@ -3,15 +3,18 @@ package chubbyhttp
 import (
 	"context"
 	"errors"
-	"net/http"
+	"fmt"
 	"net/url"
+	"strings"
 	"sync"
-	"time"
+	"sync/atomic"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/serving"
 )
 
-// lookout knows who leads at a path. It begins to watch when it is first asked, and ends with the client or by close.
+// lookout knows who leads at a path. It begins to watch when it is first asked, and ends with the
+// client or by close.
 type lookout struct {
 	client *chubby.Client
 	path   string
@@ -19,90 +22,71 @@ type lookout struct {
 	stop   context.CancelFunc
 	begin  sync.Once
 	wg     sync.WaitGroup
-	conns  *http.Transport // copied for each leader; set before the first question
+	conns  conns // copied for each leader; set before the first question
 
-	mu  sync.Mutex
-	now *leader
-	end context.CancelFunc // of now.over
+	now     atomic.Pointer[leader]
+	started context.CancelFunc // outdates the first value of now
 }
 
 // leader is what is known of the present leader.
 type leader struct {
-	generation uint64
-	url        *url.URL        // nil if nobody leads, or if it cannot be found
-	conns      *http.Transport // to it alone
-	why        error           // not nil without url
-	last       bool            // nothing newer will come
-	over       context.Context // ends when something newer is known
+	serving.Leader
+	url     *url.URL    // nil if Err is set
+	conns   conns       // to this leader alone
+	proxied atomic.Bool // an HTTP proxy reads the requests, and takes their Host for its target
 }
 
 func newLookout(client *chubby.Client, path string) *lookout {
 	o := &lookout{client: client, path: path}
 	o.ctx, o.stop = context.WithCancel(context.Background())
-	o.tell(leader{why: errors.New("the cell has not said yet who leads")})
+	first := serving.Leader{Err: errors.New("the cell has not said yet who leads")}
+	first.Outdated, o.started = context.WithCancel(context.Background())
+	o.now.Store(&leader{Leader: first})
 	return o
 }
 
 // leader returns what is known now.
 func (o *lookout) leader() *leader {
-	o.begin.Do(func() { o.wg.Go(o.watch) })
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.now
+	o.begin.Do(func() {
+		o.wg.Go(func() { serving.Watch(o.ctx, o.client, o.path, o.update) })
+	})
+	return o.now.Load()
 }
 
-func (o *lookout) tell(l leader) {
-	var end context.CancelFunc
-	l.over, end = context.WithCancel(context.Background())
-	if l.url != nil {
-		l.conns = o.conns.Clone()
+func (o *lookout) update(known serving.Leader) {
+	l := &leader{Leader: known}
+	if l.Err == nil {
+		l.url, l.Err = parseAddr(l.Value)
 	}
-	o.mu.Lock()
-	before, over := o.now, o.end
-	o.now, o.end = &l, end
-	o.mu.Unlock()
-	if before != nil {
-		over()
-		before.hangUp()
+	if l.Err == nil {
+		l.conns = o.conns.clone()
+		l.proxied.Store(l.conns.hasProxy(l.url))
 	}
-}
-
-// hangUp closes idle connections to a leader that was replaced. If its server shuts down, it would wait for those that were never
-// used.
-func (l *leader) hangUp() {
-	if l.conns != nil && l.over.Err() != nil {
-		l.conns.CloseIdleConnections()
-	}
-}
-
-// watchAgain is how long the lookout waits after the cell has refused a watch.
-const watchAgain = time.Second
-
-func (o *lookout) watch() {
-	for {
-		for info, err := range o.client.ObserveLeader(o.ctx, o.path) {
-			switch {
-			case o.ctx.Err() != nil, errors.Is(err, chubby.ErrClosed):
-				o.tell(leader{why: chubby.ErrClosed, last: true})
-				return
-			case err != nil:
-				o.tell(leader{why: err})
-			case info.Generation == 0:
-				o.tell(leader{why: chubby.ErrNotElected})
-			default:
-				u, err := parseAddr(string(info.Value))
-				o.tell(leader{generation: info.Generation, url: u, why: err})
-			}
-		}
-		select {
-		case <-time.After(watchAgain):
-		case <-o.ctx.Done():
-		}
-	}
+	// The server of a former leader would wait in Shutdown for connections that were never used.
+	o.now.Swap(l).conns.closeIdle()
+	o.started()
 }
 
 func (o *lookout) close() {
 	o.stop()
-	o.begin.Do(func() { o.tell(leader{why: chubby.ErrClosed, last: true}) })
+	o.begin.Do(func() { o.update(serving.Leader{Err: chubby.ErrClosed}) })
 	o.wg.Wait()
+}
+
+// parseAddr returns the base URL that a leader has published.
+func parseAddr(value string) (*url.URL, error) {
+	text, isURL := value, strings.Contains(value, "://")
+	if !isURL {
+		text = "http://" + value
+	}
+	u, err := url.Parse(text)
+	valid := err == nil &&
+		(u.Scheme == "http" || u.Scheme == "https") &&
+		u.Hostname() != "" &&
+		(u.Port() != "" || isURL) &&
+		strings.TrimSuffix(text, "/") == u.Scheme+"://"+u.Host
+	if !valid {
+		return nil, fmt.Errorf("the leader has published %q; use host:port, http://host:port or https://host:port", value)
+	}
+	return &url.URL{Scheme: u.Scheme, Host: u.Host}, nil
 }

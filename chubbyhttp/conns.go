@@ -1,0 +1,101 @@
+package chubbyhttp
+
+import (
+	"crypto/tls"
+	"math"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+)
+
+// conns carries requests from this replica to a leader.
+type conns struct {
+	plain    *http.Transport   // nil if custom is set
+	upgrades *http.Transport   // speaks only HTTP/1.1; nil if custom carries upgrades too
+	custom   http.RoundTripper // the program's own, which the handler neither copies nor closes
+}
+
+func newConns(t *http.Transport, custom http.RoundTripper) conns {
+	if plain, ok := custom.(*http.Transport); ok {
+		t, custom = plain, nil
+	}
+	c := conns{custom: custom}
+	if custom == nil {
+		c.plain = copyTransport(t)
+	}
+	if custom == nil || t != nil {
+		c.upgrades = copyTransport(t)
+		c.upgrades.Protocols = new(http.Protocols)
+		c.upgrades.Protocols.SetHTTP1(true)
+		c.upgrades.TLSNextProto = make(map[string]func(string, *tls.Conn) http.RoundTripper)
+		if c.upgrades.TLSClientConfig != nil {
+			c.upgrades.TLSClientConfig.NextProtos = nil
+		}
+	}
+	return c
+}
+
+// copyTransport copies a Transport, or makes the default one, for requests between replicas.
+func copyTransport(t *http.Transport) *http.Transport {
+	if t == nil {
+		t = &http.Transport{
+			DialContext:         (&net.Dialer{Timeout: 2 * time.Second, KeepAlive: 15 * time.Second}).DialContext,
+			TLSHandshakeTimeout: 5 * time.Second,
+			MaxIdleConnsPerHost: 256,
+			IdleConnTimeout:     90 * time.Second,
+			ForceAttemptHTTP2:   true,
+		}
+	}
+	t = t.Clone()
+	// Clone gives a Transport without TLS settings a TLSClientConfig that offers HTTP/2. But a
+	// Transport with a TLSClientConfig speaks HTTP/2 only if it is forced to.
+	if t.TLSClientConfig != nil && slices.Contains(t.TLSClientConfig.NextProtos, "h2") {
+		t.ForceAttemptHTTP2 = true
+	}
+	t.ExpectContinueTimeout = math.MaxInt64 // never send the body unasked; attempt decides how long it waits
+	t.DisableCompression = true             // what next has written stays as it is
+	return t
+}
+
+// clone returns conns with the same settings and no connections.
+func (c conns) clone() conns {
+	if c.plain != nil {
+		c.plain = c.plain.Clone()
+	}
+	if c.upgrades != nil {
+		c.upgrades = c.upgrades.Clone()
+	}
+	return c
+}
+
+// choose returns what carries r, and whether that is the program's own RoundTripper.
+func (c conns) choose(r *http.Request) (carrier http.RoundTripper, custom bool) {
+	switch {
+	case c.upgrades != nil && r.Header.Get("Upgrade") != "":
+		return c.upgrades, false
+	case c.custom != nil:
+		return c.custom, true
+	}
+	return c.plain, false
+}
+
+// hasProxy reports whether the Transport hands requests for u to a proxy that reads them. With
+// HTTPS or SOCKS a proxy only makes a tunnel.
+func (c conns) hasProxy(u *url.URL) bool {
+	if c.upgrades == nil || c.upgrades.Proxy == nil || u.Scheme != "http" {
+		return false
+	}
+	proxy, err := c.upgrades.Proxy(&http.Request{Method: http.MethodGet, URL: u, Host: u.Host, Header: http.Header{}})
+	return err == nil && proxy != nil && proxy.Scheme != "socks5" && proxy.Scheme != "socks5h"
+}
+
+func (c conns) closeIdle() {
+	if c.plain != nil {
+		c.plain.CloseIdleConnections()
+	}
+	if c.upgrades != nil {
+		c.upgrades.CloseIdleConnections()
+	}
+}

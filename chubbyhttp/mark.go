@@ -1,0 +1,117 @@
+package chubbyhttp
+
+import (
+	"hash/crc32"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/serving"
+)
+
+// The headers between replicas. next never sees a mark, so no answer of next looks like a refusal.
+const (
+	markHeader    = "Chubby-Leader"  // in a request: the mark
+	refusedHeader = "Chubby-Refused" // in a refusal: the mark of the request
+	reasonHeader  = "Chubby-Reason"  // in a refusal by the leader itself: one of the reasons below
+	deletedHeader = "Chubby-Deleted" // in an answer: the headers of middleware that next has deleted
+
+	reasonNotRewritten = "url-not-rewritten" // middleware rewrites the URL only at the first replica
+	reasonOtherPath    = "other-path"        // middleware rewrites the URL in different ways
+
+	// goAhead is the first byte of a body that has waited. The leader reads it before it calls
+	// next, and the first replica sends it only after 100 Continue.
+	goAhead = '+'
+)
+
+// mark is what the first replica tells the leader about a request. Its text is GENERATION/FIELDS,
+// followed by /wait if the body waits. FIELDS is a URL query. Older releases send a random number
+// there and ignore what they get there, so new fields must go there too.
+//
+// Anybody can make up a mark. So a mark must not let next see a path or an identity that the
+// middleware around the handler has not seen.
+type mark struct {
+	want  serving.Want
+	waits bool // the body begins with goAhead
+
+	id       uint64        // the same in all copies of a request to one leadership; 0 from older releases
+	patience time.Duration // how much longer the request may wait
+
+	// Checksums of the URL as the first replica's handler saw it.
+	pathSum, querySum uint64
+
+	host       string   // the client's Host, if a proxy between the replicas replaces it
+	repeated   []string // the name of a header, once for each of its values after the first
+	zeroLength bool     // the client sent Content-Length: 0
+	noEncoding bool     // the client sent no Accept-Encoding, and a RoundTripper may add one
+}
+
+func checksum(text string) uint64 { return uint64(crc32.ChecksumIEEE([]byte(text))) }
+
+func (m mark) String() string {
+	b := strconv.AppendUint(make([]byte, 0, 160), m.want.Generation, 10)
+	separator := byte('/')
+	add := func(name, value string) {
+		b = append(b, separator)
+		b = append(append(append(b, name...), '='), url.QueryEscape(value)...)
+		separator = '&'
+	}
+	addNumber := func(name string, n uint64) { add(name, strconv.FormatUint(n, 16)) }
+	addNumber("id", m.id)
+	add("cell", m.want.Cell)
+	add("path", m.want.Path)
+	addNumber("session", uint64(m.want.Session))
+	addNumber("ms", uint64(max(m.patience.Milliseconds(), 0)))
+	addNumber("pathsum", m.pathSum)
+	addNumber("querysum", m.querySum)
+	if m.host != "" {
+		add("host", m.host)
+	}
+	if len(m.repeated) > 0 {
+		add("repeated", strings.Join(m.repeated, " "))
+	}
+	if m.zeroLength {
+		add("zerolength", "")
+	}
+	if m.noEncoding {
+		add("noencoding", "")
+	}
+	if m.waits {
+		b = append(b, "/wait"...)
+	}
+	return string(b)
+}
+
+// parseMark reads the text of a mark. It ignores fields that it does not know.
+func parseMark(text string) (m mark, ok bool) {
+	generation, rest, _ := strings.Cut(text, "/")
+	query, wait, _ := strings.Cut(rest, "/")
+	var err error
+	m.want.Generation, err = strconv.ParseUint(generation, 10, 64)
+	if err != nil {
+		return mark{}, false
+	}
+	fields, err := url.ParseQuery(query)
+	if err != nil {
+		return mark{}, false
+	}
+	number := func(name string, bits int) uint64 {
+		n, _ := strconv.ParseUint(fields.Get(name), 16, bits) // 0 if it is missing
+		return n
+	}
+	m.want.Cell = fields.Get("cell")
+	m.want.Path = fields.Get("path")
+	m.want.Session = chubby.SessionID(number("session", 64))
+	m.waits = wait == "wait"
+	m.id = number("id", 64)
+	m.patience = time.Duration(number("ms", 32)) * time.Millisecond
+	m.pathSum = number("pathsum", 32)
+	m.querySum = number("querysum", 32)
+	m.host = fields.Get("host")
+	m.repeated = strings.Fields(fields.Get("repeated"))
+	m.zeroLength = fields.Has("zerolength")
+	m.noEncoding = fields.Has("noencoding")
+	return m, true
+}

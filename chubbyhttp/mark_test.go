@@ -1,0 +1,75 @@
+package chubbyhttp
+
+import (
+	"io"
+	"net/http"
+	"reflect"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+func FuzzParseMark(f *testing.F) {
+	f.Add("7/9f3c/wait")
+	f.Add("7/id=1&cell=a&path=%2Fb%2Fwait&session=2&ms=3&pathsum=4&querysum=5&host=h&repeated=A+A&zerolength=&noencoding=")
+	f.Fuzz(func(t *testing.T, text string) {
+		m, ok := parseMark(text)
+		if !ok {
+			return
+		}
+		again, ok := parseMark(m.String())
+		if !ok || !reflect.DeepEqual(again, m) {
+			t.Errorf("%q is %+v, and then %+v", text, m, again)
+		}
+	})
+}
+
+// The first release sends GENERATION/NUMBER/wait, and a byte before the body.
+func TestRequestOfAnOlderReplica(t *testing.T) {
+	inService(t, echoBody, func(t *testing.T, s *service) {
+		s.elect(1)
+		code, text := s.ask(t.Context(), 1, "POST", "/", "+order", markHeader, "1/9f3c/wait", "Expect", "100-continue")
+		if code != 200 || text != "order" {
+			t.Errorf("%d %s", code, text)
+		}
+	})
+}
+
+// The leader here reads a mark as the first release does. It does not recognize the copy of a
+// request, so the follower must limit the copies.
+func TestRequestToAnOlderLeader(t *testing.T) {
+	inService(t, nil, func(t *testing.T, s *service) {
+		var panics atomic.Int32
+		older := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			generation, rest, _ := strings.Cut(r.Header.Get(markHeader), "/")
+			_, wait, _ := strings.Cut(rest, "/")
+			if _, err := strconv.ParseUint(generation, 10, 64); err != nil {
+				t.Error(err)
+			}
+			if r.URL.Path == "/bug" {
+				panics.Add(1)
+				panic(http.ErrAbortHandler)
+			}
+			body, _ := io.ReadAll(r.Body)
+			io.WriteString(w, wait+" "+string(body))
+		})}
+		l, err := s.net.Host("older").Listen(t.Context(), "older:80")
+		if err != nil {
+			t.Fatal(err)
+		}
+		go older.Serve(l)
+		defer older.Close()
+		if _, err := s.cell.Node(1).Campaign(t.Context(), orders, []byte("older:80")); err != nil {
+			t.Fatal(err)
+		}
+		s.handlers[0].Wait = 5 * time.Second
+		if code, text := s.ask(t.Context(), 0, "GET", "/bug", ""); code != 502 || panics.Load() != copiesMax {
+			t.Errorf("%d %s after %d panics", code, text, panics.Load())
+		}
+		if code, text := s.ask(t.Context(), 0, "POST", "/", "order"); code != 200 || text != "wait +order" {
+			t.Errorf("%d %s", code, text)
+		}
+	})
+}
