@@ -5,6 +5,9 @@
 //	kubernetes://NAMESPACE/NAME                             a ConfigMap, in the cluster to which this pod belongs
 //	file:///tmp/witness                                     a file, to try two nodes on one machine
 //
+// An s3 URL also takes encryption=AES256, or encryption=aws:kms and kms-key=ID, for a bucket whose policy
+// demands that. Credentials come from the environment or from a credential_process: see [s3witness.Options].
+//
 // The packages below this one have the registers for programs, with all their options, and one more for SQL databases.
 //
 // Any other store that compares and replaces in one step will do. This is a register in Google Cloud Storage, with its client library
@@ -115,13 +118,20 @@ func open(text string) (Register, error) {
 	path := strings.TrimSuffix(strings.TrimPrefix(u.Path, "/"), "/")
 	switch u.Scheme {
 	case "s3":
-		if err := takes("region", "endpoint"); err != nil {
+		if err := takes("region", "endpoint", "encryption", "kms-key"); err != nil {
 			return nil, err
 		}
 		if u.Host == "" || path == "" {
 			return nil, errors.New("name a bucket and an object in it: s3://BUCKET/KEY")
 		}
-		return named(s3witness.New(s3witness.Options{Bucket: u.Host, Key: path, Region: query.Get("region"), Endpoint: query.Get("endpoint")}))
+		return named(s3witness.New(s3witness.Options{
+			Bucket:     u.Host,
+			Key:        path,
+			Region:     query.Get("region"),
+			Endpoint:   query.Get("endpoint"),
+			Encryption: query.Get("encryption"),
+			KMSKey:     query.Get("kms-key"),
+		}))
 	case "kubernetes", "k8s":
 		if err := takes("server", "token-file", "ca-file"); err != nil {
 			return nil, err

@@ -31,6 +31,8 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/chubbygo/chubby/contrib/witness/internal/rest"
 )
@@ -55,6 +57,9 @@ type Options struct {
 type Register struct {
 	o      Options
 	client *http.Client
+	seen   *atomic.Pointer[metadata] // of the ConfigMap that was read last
+
+	connectTime time.Duration
 }
 
 // name is the form that Kubernetes wants for names.
@@ -93,7 +98,7 @@ func New(o Options) (*Register, error) {
 		return nil, fmt.Errorf("kubewitness: %w", err)
 	}
 	o.Server = strings.TrimSuffix(o.Server, "/")
-	r := &Register{o: o}
+	r := &Register{o: o, seen: new(atomic.Pointer[metadata]), connectTime: rest.ConnectTime}
 	t := rest.Transport()
 	t.Proxy, t.DialTLSContext = nil, r.dial
 	r.client = rest.Direct(http.Client{Transport: t})
@@ -110,6 +115,8 @@ func (r *Register) dial(ctx context.Context, network, addr string) (net.Conn, er
 	if !roots.AppendCertsFromPEM(pem) {
 		return nil, fmt.Errorf("%s has no certificate", r.o.CAFile)
 	}
+	ctx, cancel := context.WithTimeout(ctx, r.connectTime) // net/http limits only handshakes of its own
+	defer cancel()
 	return (&tls.Dialer{Config: &tls.Config{RootCAs: roots}}).DialContext(ctx, network, addr)
 }
 
@@ -125,9 +132,14 @@ type configMap struct {
 	BinaryData map[string][]byte `json:"binaryData"`
 }
 
+// metadata has all that people and controllers can set, because a write replaces the whole object.
 type metadata struct {
-	Name            string `json:"name"`
-	ResourceVersion string `json:"resourceVersion,omitempty"`
+	Name            string          `json:"name"`
+	ResourceVersion string          `json:"resourceVersion,omitempty"`
+	Labels          json.RawMessage `json:"labels,omitempty"`
+	Annotations     json.RawMessage `json:"annotations,omitempty"`
+	OwnerReferences json.RawMessage `json:"ownerReferences,omitempty"`
+	Finalizers      json.RawMessage `json:"finalizers,omitempty"`
 }
 
 // key is that of the value in the ConfigMap.
@@ -135,17 +147,7 @@ const key = "witness"
 
 // Load returns what the ConfigMap has, and its resourceVersion.
 func (r *Register) Load(ctx context.Context) (value []byte, version string, err error) {
-	a, err := r.do(ctx, http.MethodGet, "/"+r.o.Name, nil)
-	if err != nil {
-		return nil, "", err
-	}
-	if a.Status == http.StatusNotFound && reason(a).Reason == "NotFound" {
-		return nil, "", nil
-	}
-	if a.Status != http.StatusOK {
-		return nil, "", r.refused("read", a)
-	}
-	m, err := r.object(a)
+	m, err := r.get(ctx)
 	if err != nil {
 		return nil, "", err
 	}
@@ -153,13 +155,23 @@ func (r *Register) Load(ctx context.Context) (value []byte, version string, err 
 	if !ours && len(m.Data)+len(m.BinaryData) > 0 { // Swap would delete it
 		return nil, "", fmt.Errorf("%v has other data; name a ConfigMap that nobody else uses", r)
 	}
+	r.seen.Store(&m.Metadata)
 	return value, m.Metadata.ResourceVersion, nil
 }
 
-// Swap replaces the ConfigMap if it still has this resourceVersion.
+// Swap replaces the value if the ConfigMap still has this resourceVersion. The ConfigMap keeps its labels,
+// annotations, owners and finalizers.
 func (r *Register) Swap(ctx context.Context, version string, value []byte) error {
+	meta, err := r.metadataAt(ctx, version)
+	if err != nil {
+		return err
+	}
+	meta.Name, meta.ResourceVersion = r.o.Name, version
 	body, err := json.Marshal(configMap{
-		APIVersion: "v1", Kind: "ConfigMap", Metadata: metadata{r.o.Name, version}, BinaryData: map[string][]byte{key: value},
+		APIVersion: "v1",
+		Kind:       "ConfigMap",
+		Metadata:   meta,
+		BinaryData: map[string][]byte{key: value},
 	})
 	if err != nil {
 		return err
@@ -177,6 +189,33 @@ func (r *Register) Swap(ctx context.Context, version string, value []byte) error
 	}
 	_, err = r.object(a)
 	return err
+}
+
+// metadataAt returns the metadata of the ConfigMap with this resourceVersion. If the ConfigMap has another
+// version by now, the result does not matter: the server refuses the write.
+func (r *Register) metadataAt(ctx context.Context, version string) (metadata, error) {
+	if version == "" {
+		return metadata{}, nil
+	}
+	if seen := r.seen.Load(); seen != nil && seen.ResourceVersion == version {
+		return *seen, nil
+	}
+	m, err := r.get(ctx)
+	return m.Metadata, err
+}
+
+// get returns the ConfigMap, and the zero value if there is none.
+func (r *Register) get(ctx context.Context) (configMap, error) {
+	a, err := r.do(ctx, http.MethodGet, "/"+r.o.Name, nil)
+	switch {
+	case err != nil:
+		return configMap{}, err
+	case a.Status == http.StatusNotFound && reason(a).Reason == "NotFound":
+		return configMap{}, nil
+	case a.Status != http.StatusOK:
+		return configMap{}, r.refused("read", a)
+	}
+	return r.object(a)
 }
 
 // object decodes the ConfigMap in an answer. Something else that says yes to everything has none.
@@ -219,5 +258,5 @@ func (r *Register) refused(what string, a *rest.Answer) error {
 	case http.StatusUnauthorized, http.StatusForbidden:
 		cure = "; give the service account the Role in the documentation of kubewitness"
 	}
-	return fmt.Errorf("%s %v: status %d %s%s", what, r, a.Status, rest.Plain(reason(a).Message), cure)
+	return a.Refusal(fmt.Errorf("%s %v: status %d %s%s", what, r, a.Status, rest.Plain(reason(a).Message), cure))
 }

@@ -1,10 +1,13 @@
 package kubewitness
 
 import (
+	"context"
 	"encoding/json"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -13,6 +16,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/chubbygo/chubby/contrib/witness/witnesstest"
 )
@@ -139,5 +143,48 @@ func TestOddAnswers(t *testing.T) {
 				t.Errorf("%v, want %q", err, want)
 			}
 		})
+	}
+}
+
+// A write keeps what others have put on the ConfigMap, whichever client has read the version.
+func TestKeepsMetadata(t *testing.T) {
+	const text = `{"name":"orders","resourceVersion":"%d","labels":{"backup":"no"},"annotations":{"a":"b"},` +
+		`"ownerReferences":[{"uid":"7"}],"finalizers":["keep"]}`
+	s := &server{revision: 1, object: &configMap{Kind: "ConfigMap"}}
+	if err := json.Unmarshal(fmt.Appendf(nil, text, 1), &s.object.Metadata); err != nil {
+		t.Fatal(err)
+	}
+	o := serve(t, s)
+	reader := open(t, o)
+	for _, writer := range []*Register{reader, open(t, o)} {
+		_, version, err := reader.Load(t.Context())
+		if err == nil {
+			err = writer.Swap(t.Context(), version, []byte(version))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if got, _ := json.Marshal(s.object.Metadata); string(got) != fmt.Sprintf(text, 3) {
+		t.Errorf("the metadata is %s", got)
+	}
+}
+
+// The API server accepts a connection and says nothing. The connection is closed, although net/http does
+// not end a dial when its request is given up.
+func TestHangingServer(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	o := serve(t, &server{})
+	o.Server = "https://" + l.Addr().String()
+	r := open(t, o)
+	r.connectTime = 200 * time.Millisecond
+	if _, _, err := r.Load(t.Context()); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("Load = %v, want that the dial times out", err)
 	}
 }

@@ -4,7 +4,8 @@
 //	...
 //	node, err := chubby.Open(chubby.Options{Witness: w, ...}) // on both nodes
 //
-// The store must honour the headers If-Match and If-None-Match of PUT. Amazon S3 does. Of the stores that one runs oneself, MinIO does.
+// The store must honour the headers If-Match and If-None-Match of PUT. Amazon S3 does. MinIO does from
+// RELEASE.2025-09-06T17-38-46Z on; earlier releases accept If-Match for an object that is missing.
 // Google Cloud Storage ignores them: it has other headers for this. A store that ignores them is refused when the cell wants to use it.
 //
 // The credentials need the rights s3:GetObject and s3:PutObject for the object, and s3:ListBucket for the bucket. Without the last one
@@ -18,13 +19,19 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/fips140"
+	"crypto/md5"
+	"crypto/sha256"
+	"encoding/base64"
 	"encoding/xml"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/chubbygo/chubby/contrib/witness/internal/rest"
@@ -40,13 +47,21 @@ type Options struct {
 	// AWS_ENDPOINT_URL_S3, then AWS_ENDPOINT_URL, and else Amazon S3 in the region.
 	Endpoint string
 	// Credentials returns an access key, its secret, and a session token or "". It is called for each request. The default are the
-	// variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN. Roles and profiles need the SDK of AWS:
+	// variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN. Without them it is the
+	// credential_process of the profile AWS_PROFILE, or "default", in ~/.aws/credentials or ~/.aws/config
+	// (AWS_SHARED_CREDENTIALS_FILE, AWS_CONFIG_FILE). The shell runs that command, and runs it again before
+	// the credentials expire. A program can also use the SDK of AWS:
 	//
 	//	Credentials: func(ctx context.Context) (string, string, string, error) {
 	//		c, err := config.Credentials.Retrieve(ctx) // an aws.Config, from config.LoadDefaultConfig
 	//		return c.AccessKeyID, c.SecretAccessKey, c.SessionToken, err
 	//	}
 	Credentials func(context.Context) (id, secret, token string, err error)
+	// Encryption is sent with each write as x-amz-server-side-encryption, for buckets whose policy demands
+	// it: "AES256", "aws:kms" or "aws:kms:dsse". By default it is not sent, and the bucket's setting counts.
+	Encryption string
+	// KMSKey is the ID or ARN of the key for an Encryption with KMS. The default is Amazon's key for S3.
+	KMSKey string
 	// Client sends the requests, for example if the store's certificate comes from an authority of your own. Redirects are never
 	// followed. The default is a client that uses the proxy of the environment.
 	Client *http.Client
@@ -58,6 +73,8 @@ type Register struct {
 	o      Options
 	url    url.URL
 	client *http.Client
+
+	unquoted *atomic.Bool // the store matches an ETag only without its quotes
 }
 
 // New returns the register. It connects to nothing.
@@ -99,10 +116,15 @@ func New(o Options) (*Register, error) {
 	u.Path += "/" + o.Key
 	u.RawPath = escape(u.Path)
 	if o.Credentials == nil {
-		o.Credentials = fromEnvironment
-		if _, _, _, err := fromEnvironment(context.Background()); err != nil {
-			errs = append(errs, err)
-		}
+		var err error
+		o.Credentials, err = defaultCredentials()
+		errs = append(errs, err)
+	}
+	switch {
+	case !slices.Contains([]string{"", "AES256", "aws:kms", "aws:kms:dsse"}, o.Encryption):
+		bad("Encryption %q: use AES256, aws:kms or aws:kms:dsse", o.Encryption)
+	case o.KMSKey != "" && !strings.HasPrefix(o.Encryption, "aws:kms"):
+		bad("KMSKey: set Encryption to aws:kms, too")
 	}
 	if o.Client == nil {
 		o.Client = &http.Client{Transport: rest.Transport()}
@@ -110,15 +132,7 @@ func New(o Options) (*Register, error) {
 	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("s3witness: %w", err)
 	}
-	return &Register{o: o, url: *u, client: rest.Direct(*o.Client)}, nil
-}
-
-func fromEnvironment(context.Context) (id, secret, token string, err error) {
-	id, secret, token = os.Getenv("AWS_ACCESS_KEY_ID"), os.Getenv("AWS_SECRET_ACCESS_KEY"), os.Getenv("AWS_SESSION_TOKEN")
-	if id == "" || secret == "" {
-		err = errors.New("there are no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or Options.Credentials in a program")
-	}
-	return id, secret, token, err
+	return &Register{o: o, url: *u, client: rest.Direct(*o.Client), unquoted: new(atomic.Bool)}, nil
 }
 
 // String names the object, for logs.
@@ -142,11 +156,16 @@ func (r *Register) Load(ctx context.Context) (value []byte, version string, err 
 
 // Swap replaces the object if it still has this ETag.
 func (r *Register) Swap(ctx context.Context, version string, value []byte) error {
-	condition := http.Header{"If-Match": {version}}
-	if version == "" {
-		condition = http.Header{"If-None-Match": {"*"}}
+	unquoted := r.unquoted.Load()
+	a, err := r.put(ctx, version, unquoted, value)
+	// Some stores send an ETag in quotes and match it only without them. The other form is tried only
+	// if the store has refused the ETag that it still has: a store may ignore a form that it does not know.
+	if err == nil && a.Status == http.StatusPreconditionFailed && r.hasVersion(ctx, version) {
+		a, err = r.put(ctx, version, !unquoted, value)
+		if err == nil && a.Status == http.StatusOK {
+			r.unquoted.Store(!unquoted)
+		}
 	}
-	a, err := r.do(ctx, http.MethodPut, condition, value)
 	if err != nil {
 		return err
 	}
@@ -155,6 +174,43 @@ func (r *Register) Swap(ctx context.Context, version string, value []byte) error
 	}
 	_, err = r.etag(a) // something else that says yes to everything has none
 	return err
+}
+
+// hasVersion reports whether the object exists and has this ETag.
+func (r *Register) hasVersion(ctx context.Context, version string) bool {
+	if version == "" {
+		return false
+	}
+	_, now, err := r.Load(ctx)
+	return err == nil && now == version
+}
+
+// put sends one conditional write.
+func (r *Register) put(ctx context.Context, version string, unquoted bool, value []byte) (*rest.Answer, error) {
+	header := make(http.Header)
+	switch {
+	case version == "":
+		header.Set("If-None-Match", "*")
+	case unquoted:
+		header.Set("If-Match", strings.Trim(version, `"`))
+	default:
+		header.Set("If-Match", version)
+	}
+	// A bucket with Object Lock wants a checksum. All stores know MD5, which FIPS 140 does not allow.
+	if fips140.Enabled() {
+		sum := sha256.Sum256(value)
+		header.Set("X-Amz-Checksum-Sha256", base64.StdEncoding.EncodeToString(sum[:]))
+	} else {
+		sum := md5.Sum(value)
+		header.Set("Content-Md5", base64.StdEncoding.EncodeToString(sum[:]))
+	}
+	if r.o.Encryption != "" {
+		header.Set("X-Amz-Server-Side-Encryption", r.o.Encryption)
+	}
+	if r.o.KMSKey != "" {
+		header.Set("X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id", r.o.KMSKey)
+	}
+	return r.do(ctx, http.MethodPut, header, value)
 }
 
 // etag returns the version that an answer names. Two values that are equal have the same one, and a witness never writes one twice.
@@ -207,6 +263,9 @@ func (r *Register) refused(what string, a *rest.Answer) error {
 		cure = "; set the clock of this machine"
 	case a.Status == http.StatusForbidden:
 		cure = "; check the credentials, and their rights s3:GetObject, s3:PutObject and s3:ListBucket"
+		if what == "write" && r.o.Encryption == "" {
+			cure += "; if the bucket's policy demands encryption, set Encryption (in a URL: encryption=AES256)"
+		}
 	}
-	return fmt.Errorf("%s %v: status %d %s%s", what, r, a.Status, rest.Plain(f.Code+" "+f.Message), cure)
+	return a.Refusal(fmt.Errorf("%s %v: status %d %s%s", what, r, a.Status, rest.Plain(f.Code+" "+f.Message), cure))
 }

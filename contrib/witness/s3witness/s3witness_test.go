@@ -3,6 +3,7 @@ package s3witness
 import (
 	"context"
 	"crypto/md5"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -23,7 +24,9 @@ type store struct {
 	mu      sync.Mutex
 	body    []byte
 	etag    string
-	ignores string // a header
+	ignores string      // a header
+	bare    bool        // it matches an ETag only without quotes
+	wants   http.Header // with each write
 }
 
 func (s *store) ServeHTTP(w http.ResponseWriter, q *http.Request) {
@@ -35,6 +38,14 @@ func (s *store) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	}
 	body, err := io.ReadAll(q.Body)
 	match, none := q.Header.Get("If-Match"), q.Header.Get("If-None-Match")
+	sum := md5.Sum(body)
+	lacks := q.Header.Get("Content-Md5") != base64.StdEncoding.EncodeToString(sum[:]) && q.Header.Get("X-Amz-Checksum-Sha256") == ""
+	for name := range s.wants {
+		lacks = lacks || q.Header.Get(name) != s.wants.Get(name)
+	}
+	if s.bare && match != "" {
+		match = `"` + match + `"`
+	}
 	ignored := s.ignores != "" && q.Header.Get(s.ignores) != ""
 	switch {
 	case err != nil:
@@ -46,6 +57,8 @@ func (s *store) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	case q.Method == http.MethodGet:
 		w.Header().Set("ETag", s.etag)
 		w.Write(s.body)
+	case lacks:
+		fail(403, "AccessDenied")
 	case ignored || match != "" && match == s.etag || none == "*" && s.etag == "":
 		s.body, s.etag = body, fmt.Sprintf("%q", fmt.Sprintf("%x", md5.Sum(body)))
 		w.Header().Set("ETag", s.etag)
@@ -139,5 +152,73 @@ func TestOddAnswers(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// Ceph and DigitalOcean Spaces send an ETag in quotes, and match it only without them.
+func TestETagWithoutQuotes(t *testing.T) {
+	s := httptest.NewServer(&store{bare: true})
+	defer s.Close()
+	witnesstest.Test(t, func() witnesstest.Register { return at(t, s.URL) })
+}
+
+// A store that matches in quotes never gets another form, which it might ignore.
+func TestETagKeepsItsQuotes(t *testing.T) {
+	bucket := new(store)
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+		if tag := q.Header.Get("If-Match"); tag != "" && tag[0] != '"' {
+			t.Errorf("If-Match: %s", tag)
+		}
+		bucket.ServeHTTP(w, q)
+	}))
+	defer s.Close()
+	r := at(t, s.URL)
+	if err := r.Swap(t.Context(), "", []byte("first")); err != nil {
+		t.Fatal(err)
+	}
+	if err := register.Check(t.Context(), r); err != nil {
+		t.Error(err)
+	}
+}
+
+// A bucket's policy demands encryption with a certain key. The refusal names the option.
+func TestEncryption(t *testing.T) {
+	s := httptest.NewServer(&store{wants: http.Header{
+		"X-Amz-Server-Side-Encryption":                {"aws:kms"},
+		"X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id": {"alias/cells"},
+	}})
+	defer s.Close()
+	r := at(t, s.URL)
+	if err := r.Swap(t.Context(), "", []byte("first")); err == nil || !strings.Contains(err.Error(), "set Encryption") {
+		t.Errorf("without encryption: %v", err)
+	}
+	r.o.Encryption, r.o.KMSKey = "aws:kms", "alias/cells"
+	if err := r.Swap(t.Context(), "", []byte("first")); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestRetryAfter(t *testing.T) {
+	for header, want := range map[string]time.Duration{
+		"7":                             7 * time.Second,
+		"Sat, 01 Jan 2000 00:01:00 GMT": time.Minute,
+		"soon":                          0,
+		"99999999999999999999":          0,
+	} {
+		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Date", "Sat, 01 Jan 2000 00:00:00 GMT")
+			w.Header().Set("Retry-After", header)
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}))
+		defer s.Close()
+		_, _, err := at(t, s.URL).Load(t.Context())
+		var throttled interface{ RetryAfter() time.Duration }
+		var got time.Duration
+		if errors.As(err, &throttled) {
+			got = throttled.RetryAfter()
+		}
+		if err == nil || got != want {
+			t.Errorf("Retry-After: %s gives %v and %v, want %v", header, err, got, want)
+		}
 	}
 }

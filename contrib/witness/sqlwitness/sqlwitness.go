@@ -13,6 +13,12 @@
 //   - Leave PostgreSQL's synchronous_commit on, MySQL's innodb_flush_log_at_trx_commit at 1, and SQLite's synchronous at FULL.
 //   - If you restore a backup, delete the row.
 //
+// When a node is lost, the program's requests may wait for the cell with all connections of the pool in
+// their hands, while the cell waits for the witness. So if the pool has a limit (SetMaxOpenConns), the
+// register keeps one of its connections from its first call on; raise the limit by one. A pool of a single
+// connection is shared, and a connection that breaks is replaced from the pool. A pool of the register's
+// own, from a second sql.Open, avoids both waits.
+//
 // The database must run on another machine than the two nodes. If it fails together with one of them, the other node cannot go on.
 package sqlwitness
 
@@ -53,6 +59,7 @@ var (
 type Register struct {
 	db   *sql.DB
 	name string
+	kept chan *sql.Conn // cap 1: the connection that is kept, or nil; empty while a call uses it
 }
 
 // New returns the register in the row with this name. Cells that share a table need different names.
@@ -60,7 +67,9 @@ func New(db *sql.DB, name string) (*Register, error) {
 	if !nameForm.MatchString(name) {
 		return nil, fmt.Errorf("sqlwitness: name %q: use 1 to 64 small letters, digits, \".\", \"_\" and \"-\"", name)
 	}
-	return &Register{db, name}, nil
+	r := &Register{db: db, name: name, kept: make(chan *sql.Conn, 1)}
+	r.kept <- nil
+	return r, nil
 }
 
 // String names the row, for logs.
@@ -69,8 +78,16 @@ func (r *Register) String() string { return "chubby_witness/" + r.name }
 // Load returns what the row has, and its version.
 func (r *Register) Load(ctx context.Context) (value []byte, version string, err error) {
 	var content string
-	err = r.db.QueryRowContext(ctx, fmt.Sprintf(read, r.name)).Scan(&content, &version)
-	if errors.Is(err, sql.ErrNoRows) {
+	found := false
+	err = r.run(ctx, func(c connection) error {
+		err := c.QueryRowContext(ctx, fmt.Sprintf(read, r.name)).Scan(&content, &version)
+		found = err == nil
+		if errors.Is(err, sql.ErrNoRows) {
+			return nil
+		}
+		return err
+	})
+	if err == nil && !found {
 		return nil, "", nil
 	}
 	if err == nil {
@@ -91,7 +108,11 @@ func (r *Register) Swap(ctx context.Context, version string, value []byte) error
 		}
 		statement = fmt.Sprintf(update, r.name, rand.Text(), hex.EncodeToString(value), version)
 	}
-	done, err := r.db.ExecContext(ctx, statement)
+	var done sql.Result
+	err := r.run(ctx, func(c connection) (err error) {
+		done, err = c.ExecContext(ctx, statement)
+		return err
+	})
 	if err != nil {
 		return fmt.Errorf("table chubby_witness, which sqlwitness.Schema creates: %w", err)
 	}

@@ -65,6 +65,11 @@ func Test(t *testing.T, open func() Register) {
 	}
 
 	is(nil)
+	// A late write must not bring back a value that was deleted. Versions have forms: one of these may fit.
+	for _, version := range []string{"1", `"0123456789abcdef0123456789abcdef"`} {
+		refuses("there is none, and so none with this version", version)
+	}
+	is(nil)
 	ended, end := context.WithCancel(ctx)
 	end()
 	if a.Swap(ended, "", unique("")) == nil {

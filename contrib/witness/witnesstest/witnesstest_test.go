@@ -46,19 +46,23 @@ func (s *store) Swap(ctx context.Context, version string, value []byte) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if now = strconv.Itoa(len(s.all)); now != version && (now != "0" || version != "") {
+	now = strconv.Itoa(len(s.all))
+	if now != version && (now != "0" || version != "" && s.fault != anyVersion) {
 		return errors.New("somebody else has written")
 	}
 	s.all = append(s.all, value)
 	return nil
 }
 
-const faultKey = "WITNESSTEST_FAULT"
+const (
+	faultKey   = "WITNESSTEST_FAULT"
+	anyVersion = "takes any version for a missing value"
+)
 
 // Alone, it tests a good register. TestFaults runs it with bad ones, which [Test] would notice before the race.
 func TestStore(t *testing.T) {
 	s := &store{fault: os.Getenv(faultKey)}
-	if s.fault != "" {
+	if s.fault != "" && s.fault != anyVersion {
 		Race(t, func() Register { return s })
 		return
 	}
@@ -66,7 +70,7 @@ func TestStore(t *testing.T) {
 }
 
 func TestFaults(t *testing.T) {
-	for fault, want := range map[string]string{"compares first": "it was lost", "answers from a replica": "an old value"} {
+	for fault, want := range map[string]string{"compares first": "it was lost", "answers from a replica": "an old value", anyVersion: "there is none"} {
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestStore$")
 		cmd.Env = append(os.Environ(), faultKey+"="+fault)
 		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), want) {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -22,6 +23,35 @@ type Answer struct {
 	Body   []byte
 }
 
+// Refusal returns err with the time for which the server asks to be left alone, if it names one. A cell
+// finds that by the method RetryAfter.
+func (a *Answer) Refusal(err error) error {
+	text := a.Header.Get("Retry-After")
+	if seconds, bad := strconv.ParseUint(text, 10, 31); bad == nil {
+		return throttled{err, time.Duration(seconds) * time.Second}
+	}
+	until, bad := http.ParseTime(text)
+	if bad != nil {
+		return err
+	}
+	now, bad := http.ParseTime(a.Header.Get("Date")) // the server's clock may differ from this one
+	if bad != nil {
+		now = time.Now()
+	}
+	return throttled{err, until.Sub(now)}
+}
+
+type throttled struct {
+	error
+	wait time.Duration
+}
+
+func (e throttled) Unwrap() error             { return e.error }
+func (e throttled) RetryAfter() time.Duration { return e.wait }
+
+// ConnectTime bounds the making of a connection, which goes on when its request is given up.
+const ConnectTime = 10 * time.Second
+
 // Transport returns one for a register. It speaks HTTP/1.1 only: a request that gets no answer in time then takes its connection with
 // it. One HTTP/2 connection would serve all requests, and after it has broken silently they would all wait for an answer on it.
 func Transport() *http.Transport {
@@ -29,10 +59,10 @@ func Transport() *http.Transport {
 	only.SetHTTP1(true)
 	return &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
-		DialContext:         (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
+		DialContext:         (&net.Dialer{Timeout: ConnectTime}).DialContext,
 		Protocols:           only,
 		IdleConnTimeout:     30 * time.Second,
-		TLSHandshakeTimeout: 10 * time.Second,
+		TLSHandshakeTimeout: ConnectTime,
 		DisableCompression:  true, // proxies that compress change the ETag
 	}
 }

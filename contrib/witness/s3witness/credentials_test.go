@@ -1,0 +1,121 @@
+package s3witness
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+)
+
+// useConfig makes text the only AWS configuration, and returns the directory that has it.
+func useConfig(t *testing.T, text string) string {
+	t.Helper()
+	dir := t.TempDir()
+	for _, name := range []string{"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_PROFILE"} {
+		t.Setenv(name, "")
+	}
+	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", filepath.Join(dir, "credentials"))
+	t.Setenv("AWS_CONFIG_FILE", filepath.Join(dir, "config"))
+	writeFile(t, filepath.Join(dir, "config"), strings.ReplaceAll(text, "DIR", dir))
+	return dir
+}
+
+func writeFile(t *testing.T, path, text string) {
+	t.Helper()
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestFindCredentialProcess(t *testing.T) {
+	const clean = "[default]\ncredential_process = one\n\n[profile cells]\nregion = r\ncredential_process = \"/my tools/two\" --role=a\n"
+	for name, text := range map[string]string{
+		"clean":    clean,
+		"windows":  "\ufeff" + strings.ReplaceAll(clean, "\n", "\r\n"),
+		"no end":   strings.TrimSpace(clean),
+		"indented": strings.ReplaceAll(clean, "\n", " \n\t"),
+		"comments": strings.ReplaceAll(clean, "]\n", " ] # a note\n") + "# credential_process = old\n; credential_process = older\n",
+		"others":   "[cells]\ncredential_process = no\n" + clean + "[sso-session cells]\ncredential_process = no\n",
+	} {
+		useConfig(t, text)
+		for profile, want := range map[string]string{"default": "one", "cells": `"/my tools/two" --role=a`, "other": ""} {
+			if got, err := findCredentialProcess(profile); got != want || err != nil {
+				t.Errorf("%s, profile %s: %q, %v; want %q", name, profile, got, err, want)
+			}
+		}
+	}
+	useConfig(t, "\xff\xfe[\x00d\x00")
+	if _, err := defaultCredentials(); err == nil || !strings.Contains(err.Error(), "UTF-8") {
+		t.Errorf("a file in UTF-16: %v", err)
+	}
+	useConfig(t, "")
+	if _, err := defaultCredentials(); err == nil || !strings.Contains(err.Error(), "credential_process") {
+		t.Errorf("no credentials at all: %v", err)
+	}
+}
+
+// The process runs once for credentials that last, and again before they expire. If it fails then, the old
+// ones serve for as long as they are valid.
+func TestCredentialProcess(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("the command needs sh")
+	}
+	dir := useConfig(t, "[default]\ncredential_process = cat 'DIR/output'\n")
+	output := func(id string, lasts time.Duration) {
+		writeFile(t, filepath.Join(dir, "output"), fmt.Sprintf(
+			`{"Version": 1, "AccessKeyId": %q, "SecretAccessKey": "TOP-SECRET", "SessionToken": "token", "Expiration": %q}`,
+			id, time.Now().Add(lasts).Format(time.RFC3339)))
+	}
+	wants := func(get credentialsFunc, want string) {
+		t.Helper()
+		id, secret, token, err := get(t.Context())
+		switch {
+		case err == nil && (id != want || secret != "TOP-SECRET" || token != "token"):
+			t.Fatalf("the credentials of %q, want %q", id, want)
+		case err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "SECRET\"")):
+			t.Fatalf("%v, want %q", err, want)
+		}
+	}
+	get, err := defaultCredentials()
+	if err != nil {
+		t.Fatal(err)
+	}
+	wants(get, "exit status 1: cat")
+	writeFile(t, filepath.Join(dir, "output"), `{"SecretAccessKey": "TOP-SECRET"}`)
+	wants(get, "must print JSON")
+	output("key-0", -time.Hour)
+	wants(get, "have expired")
+	output("key-1", time.Hour)
+	wants(get, "key-1")
+	output("key-2", time.Hour)
+	wants(get, "key-1")
+
+	for command, next := range map[string]string{"exit 1": "key-1", "cat '" + dir + "/output'": "key-2"} {
+		soon := credentials{1, "key-1", "TOP-SECRET", "token", time.Now().Add(renewBefore - time.Second)}
+		p := &credentialProcess{command: command, current: soon}
+		wants(p.get, "key-1")
+		p.mu.Lock()
+		running := p.running
+		p.mu.Unlock()
+		if running != nil {
+			<-running
+		}
+		wants(p.get, next)
+	}
+}
+
+func FuzzCredentials(f *testing.F) {
+	f.Add("[default]\ncredential_process = one\n")
+	f.Add(`{"Version": 1, "AccessKeyId": "id", "SecretAccessKey": "secret", "Expiration": "2999-01-01T00:00:00Z"}`)
+	f.Fuzz(func(t *testing.T, text string) {
+		if value := parseSetting(text, "default", "credential_process"); strings.ContainsAny(value, "\r\n") {
+			t.Errorf("a command of several lines: %q", value)
+		}
+		if c, err := parseCredentials([]byte(text)); err == nil && (c.AccessKeyID == "" || c.SecretAccessKey == "") {
+			t.Error("half a key is accepted")
+		}
+	})
+}
