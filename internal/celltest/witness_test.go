@@ -123,6 +123,7 @@ func TestWitness(t *testing.T) {
 			cell.Restart(lost)
 			r.await(t, 2)
 			wantGet(t, cell.Node(lost), fmt.Sprint("/", i), who)
+			awaitReady(t, cell.Node(lost)) // it has tried the register
 		}
 	})
 }

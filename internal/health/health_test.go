@@ -63,6 +63,7 @@ func healthy(n int) *fixture {
 // twoNodes is a cell of two nodes and a witness.
 func twoNodes() *fixture {
 	f := healthy(2)
+	f.status(0).Tolerated = 1
 	for i := range 2 {
 		f.status(i).Witness = chubby.WitnessStatus{Set: true, Votes: true, Holders: []string{"web-0", "web-1"}, Since: now.Add(-time.Hour), Answered: now.Add(-5 * time.Second)}
 	}
@@ -483,6 +484,13 @@ func TestPages(t *testing.T) {
 			f.leaderless()
 			f.lose(refused, 0, 1)
 			f.status(0).Witness.Answered, f.status(0).Witness.Trouble = now.Add(-time.Minute), "bucket orders: 503 Service Unavailable"
+			return f
+		}},
+		{"three nodes and a former witness", Degraded, []Kind{Witness}, func() *fixture {
+			f := healthy(3)
+			for i := range 3 {
+				f.status(i).Witness.Votes = true
+			}
 			return f
 		}},
 		{"two voters", Healthy, []Kind{Spare}, func() *fixture { return healthy(2) }},

@@ -287,10 +287,12 @@ func (s *survey) state(found []Finding) (State, string) {
 	case s.leaderID == "":
 		return NoLeader, cell + count + ", and they have elected nobody"
 	}
-	if w := s.witness(); all == 2 && w.votes {
-		if all++; w.spares { // it votes as a third node would
+	if w := s.witness(); all >= 2 && w.votes {
+		if all == 2 && w.spares { // it votes as a third node would
 			answer++
 		}
+		all++ // beside more nodes it is about to go, and raises the majority until then
+		most = all/2 + 1
 	}
 	spare := "none more may fail"
 	switch left := answer - most; {

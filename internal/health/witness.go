@@ -22,10 +22,11 @@ const registerPatience = 30 * time.Second
 
 func (s *survey) witness() (t third) {
 	var best *chubby.Status
-	known := true // to both
+	usable := true // by both
 	for i := range s.nodes {
 		n := &s.nodes[i]
-		t.votes, known = t.votes || n.Witness.Votes, known && n.Witness.Set
+		t.votes = t.votes || n.Witness.Votes
+		usable = usable && (n.Role == chubby.RoleNonvoter || n.Witness.Set && !fails(n))
 		if n.Witness.Set && (best == nil || n == s.leader || best != s.leader && n.Witness.Answered.After(best.Witness.Answered)) {
 			best = n
 		}
@@ -40,7 +41,7 @@ func (s *survey) witness() (t third) {
 	if len(w.Holders) == 1 {
 		t.alone, t.since = w.Holders[0], w.Since
 	}
-	t.spares = t.votes && t.answers && t.alone == "" && known
+	t.spares = t.votes && t.answers && t.alone == "" && usable && (s.leader == nil || s.leader.Tolerated > 0)
 	return t
 }
 
@@ -51,7 +52,15 @@ func fails(n *chubby.Status) bool {
 
 // pair tells what is wrong with the witness of a cell of two nodes that works.
 func (s *survey) pair() (all []Finding) {
-	if voters, _ := s.voters(); s.leaderID == "" || voters != 2 {
+	voters, _ := s.voters()
+	if voters > 2 && s.leader != nil && s.leader.Witness.Votes && !s.leader.Witness.Set {
+		return []Finding{{
+			Kind: Witness,
+			Text: "a former witness still has a vote, and counts as a voter that does not answer",
+			Cure: "keep all nodes running. If it stays so, update " + Plain(s.leaderID) + ": its release does not remove the witness",
+		}}
+	}
+	if s.leaderID == "" || voters != 2 {
 		return nil
 	}
 	w := s.witness()

@@ -485,6 +485,8 @@ func (c *changer) remove(ctx context.Context, server raft.ServerID) (uint8, erro
 		}
 		return 0, transport.ErrNotLeader // the next one does it
 	}
+	done := c.term.reserveWitness(ctx, server)
+	defer done()
 	for {
 		early := false // to say who is silent
 		err := c.change(ctx, "removing "+transport.NodeID(server), func(conf raft.Configuration) (offer, error) {

@@ -26,6 +26,7 @@ type Term struct {
 	leases    *leases
 	changer   *changer
 	caches    *caches
+	seat      witnessSeat
 
 	leased  atomic.Int64  // Clock.Boot: until then nobody else can have been elected
 	retired atomic.Bool   // this node is about to hand over, and grants no leases

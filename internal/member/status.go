@@ -6,6 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/chubbygo/chubby/internal/leadership"
+	"github.com/chubbygo/chubby/internal/witness"
 )
 
 // Server is this node's name in raft's configuration.
@@ -36,7 +37,11 @@ func (n *Node) Tolerated() int {
 	}
 	voters, answer := n.Voters(), 0
 	for _, id := range voters {
-		if _, silent := term.Contact(id); id == n.server || silent < n.transport.Silence() {
+		if witness.Is(id) {
+			if term.WitnessHelps() {
+				answer++
+			}
+		} else if _, silent := term.Contact(id); id == n.server || silent < n.transport.Silence() {
 			answer++
 		}
 	}

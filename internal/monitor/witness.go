@@ -78,6 +78,10 @@ func (w *witnessWatch) check() {
 	}
 	id, others := witness.In(w.node.Servers(), w.node.Server())
 	v, now := w.c.Witness.View(), time.Now()
+	if v.SetBack.After(w.setBack) {
+		w.setBack = v.SetBack
+		w.log.Error("witness set back", "cause", witness.ErrSetBack.Error())
+	}
 	if w.node.Leads() {
 		switch {
 		case id == "" || id == w.last || !w.looked:
@@ -97,10 +101,6 @@ func (w *witnessWatch) check() {
 	w.looked = true
 	if v.Alone() == "" && w.alone.Ends() {
 		w.log.Info("both nodes have everything again")
-	}
-	if v.SetBack.After(w.setBack) {
-		w.setBack = v.SetBack
-		w.log.Error("witness set back", "cause", witness.ErrSetBack.Error())
 	}
 	switch since := now.Sub(v.Failing); {
 	case v.Err == nil:

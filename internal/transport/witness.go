@@ -20,7 +20,7 @@ const refusedLong = time.Second
 
 // witnessVote asks the witness for its vote, unless the other node answers. The pre-vote does it already, so that a slow register
 // outlasts raft's patience only once: the next pre-vote of the same term, and the vote, find the answer here.
-func (t *Transport) witnessVote(id raft.ServerID, term uint64) (granted bool, newer uint64, err error) {
+func (t *Transport) witnessVote(id raft.ServerID, term uint64, last witness.Position) (granted bool, newer uint64, err error) {
 	v := t.c.Witness
 	if v == nil {
 		return false, 0, witness.ErrNoRegister
@@ -34,40 +34,65 @@ func (t *Transport) witnessVote(id raft.ServerID, term uint64) (granted bool, ne
 		}
 	}
 	// An answer counts if it came to this attempt, and not to the one before, since when the other may have died.
-	slack := t.noticeTimeout / 40
-	begun := time.Now().Add(-slack)
-	for end := time.Now().Add(t.noticeTimeout / 4); !v.Alone(id, term); {
-		heard := t.polled.next()
-		if t.polled.at.Load() > begun.UnixNano() {
-			if since := t.refused.Load(); since == 0 || time.Since(time.Unix(0, since)) < max(refusedLong, 5*t.c.Heartbeat) {
-				return false, 0, nil
-			}
-			break
-		}
-		left := time.Until(end)
-		if left <= 0 {
-			break
-		}
-		timer := time.NewTimer(left)
-		select {
-		case <-heard:
-		case <-timer.C:
-		case <-t.ctx.Done():
-		}
-		timer.Stop()
-		if t.ctx.Err() != nil {
-			return false, 0, t.ctx.Err()
-		}
+	begun := time.Now().Add(-t.noticeTimeout / 40)
+	if !v.Alone(id, term) && !t.needsWitness(begun) {
+		return false, 0, t.ctx.Err()
 	}
 	if barred := t.barred.Load(); barred != 0 && !v.Alone(id, term) && time.Since(time.Unix(0, barred)) < barredFor && t.raft().LastContact().UnixNano() < barred {
 		return false, 0, nil
 	}
-	granted, newer, err = v.Claim(t.ctx, id, t.Server(), term, false)
+	granted, newer, err = v.Vote(t.ctx, id, t.Server(), term, last)
 	t.barred.Store(0)
 	if err == nil && !granted && newer <= term {
 		t.barred.Store(time.Now().UnixNano())
 	}
 	return granted, newer, err
+}
+
+// needsWitness reports whether a candidate should take the witness's vote, by the answers since begun.
+//
+// Beside two other voters, the candidate needs the vote of one of them as well. If it took the
+// witness's vote without that, it would keep out the node that can win.
+func (t *Transport) needsWitness(begun time.Time) bool {
+	if len(t.otherVoters()) > 1 {
+		return t.awaitBell(&t.backed, begun, t.noticeTimeout)
+	}
+	if !t.awaitBell(&t.polled, begun, t.noticeTimeout/4) {
+		return t.ctx.Err() == nil
+	}
+	since := t.refused.Load()
+	return since != 0 && time.Since(time.Unix(0, since)) >= max(refusedLong, 5*t.c.Heartbeat)
+}
+
+// awaitBell reports whether b has rung after begun, and waits at most for patience until it does.
+func (t *Transport) awaitBell(b *bell, begun time.Time, patience time.Duration) bool {
+	rung := b.next()
+	if b.at.Load() > begun.UnixNano() {
+		return true
+	}
+	timer := time.NewTimer(patience)
+	defer timer.Stop()
+	select {
+	case <-rung:
+		return true
+	case <-timer.C:
+	case <-t.ctx.Done():
+	}
+	return false
+}
+
+// otherVoters returns the voters beside this node and the witness.
+func (t *Transport) otherVoters() []raft.ServerID {
+	r := t.raft()
+	if r == nil {
+		return nil
+	}
+	f := r.GetConfiguration()
+	if f.Error() != nil {
+		return nil
+	}
+	_, others := witness.In(f.Configuration(), t.Server())
+	return others
 }
 
 // barredFor is for how long the register is not asked again by a node that lacks what the other one has, unless it has heard a leader
@@ -106,12 +131,7 @@ func (t *Transport) Progress(id raft.ServerID) (p witness.Progress, silent time.
 
 // beside is what all voters beside this node and the witness have, and for how long one of them has been silent.
 func (t *Transport) beside() (match uint64, silent time.Duration) {
-	f := t.raft().GetConfiguration()
-	if f.Error() != nil {
-		return 0, 0
-	}
-	_, others := witness.In(f.Configuration(), t.Server())
-	for i, id := range others {
+	for i, id := range t.otherVoters() {
 		p, s := t.Progress(id)
 		if i == 0 || p.Match < match {
 			match = p.Match
@@ -206,6 +226,7 @@ func (t *Transport) answered(err error, granted bool) {
 	switch {
 	case granted:
 		t.refused.Store(0)
+		t.backed.ring()
 	case t.refused.Load() == 0 || now.Sub(last) > 5*t.noticeTimeout: // there was a leader in between
 		t.refused.Store(now.UnixNano())
 	}

@@ -68,7 +68,7 @@ func withWitness(t *testing.T) (x *Transport, r *register, id raft.ServerID, oth
 	r = new(register)
 	v := witness.New(r)
 	x = newTestTransport(t, memnet.New(), "n1", func(c *Config) { c.Witness = v })
-	id, err := v.Found(t.Context(), "cell", 1, []raft.ServerID{"n1.a", "n2.a"})
+	id, err := v.Found(t.Context(), "cell", 1, 1, []raft.ServerID{"n1.a", "n2.a"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -118,16 +118,16 @@ func TestWitnessAppend(t *testing.T) {
 		if resp, ok := send(6); ok {
 			t.Errorf("the other node has less: %+v", resp)
 		}
-		if ok, _, err := x.c.Witness.Claim(t.Context(), id, "n1.a", 3, true); !ok || err != nil {
+		if ok, _, err := x.c.Witness.Claim(t.Context(), id, "n1.a", 3); !ok || err != nil {
 			t.Fatal(ok, err)
 		}
 		if resp, ok := send(6); !ok || !resp.Success {
 			t.Errorf("alone: %+v, %v", resp, ok)
 		}
-		if _, _, err := x.c.Witness.Claim(t.Context(), id, "n1.a", 4, false); err != nil { // as if the other had
+		if _, _, err := x.c.Witness.Vote(t.Context(), id, "n1.a", 4, witness.Position{}); err != nil { // as if the other had
 			t.Fatal(err)
 		}
-		if _, newer, err := x.c.Witness.Claim(t.Context(), id, "n1.a", 3, true); newer != 4 || err != nil {
+		if _, newer, err := x.c.Witness.Claim(t.Context(), id, "n1.a", 3); newer != 4 || err != nil {
 			t.Fatal(newer, err)
 		}
 		if resp, ok := send(7); !ok || resp.Success || resp.Term != 4 {
@@ -158,7 +158,7 @@ func TestWitnessHeartbeat(t *testing.T) {
 			t.Error("none while the register answers")
 		}
 		r.fail(errors.New("down"))
-		_ = x.c.Witness.Look(t.Context(), id)
+		_ = x.c.Witness.Look(t.Context(), id, "n1.a", 3)
 		if other.heard(); !heartbeat() {
 			t.Error("none while the other node answers")
 		}
@@ -183,7 +183,7 @@ func TestWitnessConfirm(t *testing.T) {
 		if confirm(3) {
 			t.Error("yes while both are holders")
 		}
-		if ok, _, err := x.c.Witness.Claim(t.Context(), id, "n1.a", 3, true); !ok || err != nil {
+		if ok, _, err := x.c.Witness.Claim(t.Context(), id, "n1.a", 3); !ok || err != nil {
 			t.Fatal(ok, err)
 		}
 		if !confirm(3) || confirm(2) {
@@ -229,7 +229,7 @@ func TestWitnessOfARefusal(t *testing.T) {
 		defer x.Close()
 		for began := time.Now(); ; time.Sleep(testHeartbeat) {
 			x.answered(nil, false)
-			granted, _, err := x.witnessVote(id, 4)
+			granted, _, err := x.witnessVote(id, 4, witness.Position{})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -14,7 +14,7 @@
 //	X leads T, Y is back           the same, and Y has an entry of T and all that    T, {X, Y}   acknowledges what Y has
 //	                               the witness acknowledged while X was alone
 //
-// [Seen], [Progress] and [Grant] implement these rules, and internal/robust/witness checks them with an exhaustive search.
+// [Seen], [Position], [Progress] and [Grant] implement these rules, and internal/robust/witness checks them with an exhaustive search.
 //
 // # Why it is safe
 //
@@ -40,10 +40,30 @@
 // While X is alone, Y cannot be elected, because Y needs the vote of X or of the witness. So X needs no answers from the register, and
 // answers the confirm rounds (the quorum checks of reads) in the witness's name.
 //
+// # A node that the register does not name
+//
+// When the voters change, the node that can win an election may be no holder yet. So a value with two
+// holders also names an entry of the writer's term that both have (Acked), and a candidate whose log is
+// at least as new counts as a holder. This is Raft's own rule for a voter whose log ends at that entry.
+// Everything that the witness acknowledged to one node alone is at or before the entry. What it
+// acknowledges later, all other voters have too, so no commit depends on it. A value with one holder
+// names no such entry.
+//
+// The witness follows the same rules beside three nodes. It is an ordinary fourth voter then.
+//
 // # What it assumes
 //
 // The register never goes back to an earlier value. If it does, both nodes may continue alone: a split brain. A node that has seen a later
 // value notices this, and does not use the register until the cell has made a new witness of it.
+//
+// No disk is set back or copied, and no node is recovered while the other one runs. Two checks limit the
+// harm if that happens:
+//
+//   - Each value names the process that wrote it. A node that is alone reads the register every 10 s, and
+//     is alone no more if another process has named holders.
+//   - Each value names a committed entry, and a candidate with an older log gets no vote. Raft elects no
+//     such candidate anyway, so this refuses no disk that is up to date. The entry is renewed in each term
+//     and every ten minutes; a copy that is newer than that is not noticed.
 //
 // A witness has a random name, which is its server id in raft's configuration. A register that was lost or set back becomes a new witness
 // with a new name, and the cell adds it only while both nodes are present. Answers of the old witness do not count for the new one, because

@@ -37,7 +37,7 @@ func Inherit(ctx context.Context, r register.Register, self raft.ServerID, c raf
 		return nil // there is none, it cannot be asked, or is somebody else's
 	}
 	n.name(n.Term, []raft.ServerID{self})
-	n.Witness, n.Free = "", true
+	n.Witness, n.Writer, n.Free = "", "", true
 	n.Writes++
 	b, err := json.Marshal(n)
 	if err != nil {
@@ -54,8 +54,12 @@ func Inherit(ctx context.Context, r register.Register, self raft.ServerID, c raf
 // lastNote gives what stands in the register, nothing if that is not about this cell.
 func lastNote(ctx context.Context, r register.Register, self raft.ServerID, c raft.Configuration) (n note, version string, err error) {
 	third, others := In(c, self)
+	// A nonvoter is never a holder. While both voters are, it is a survivor like that of any cell.
+	besidePair := len(others) == 2 && !slices.ContainsFunc(c.Servers, func(s raft.Server) bool {
+		return s.ID == self && s.Suffrage == raft.Voter
+	})
 	switch {
-	case len(others) != 1, r == nil && third == "": // it had no vote, or was not needed
+	case len(others) != 1 && !besidePair, r == nil && third == "": // it had no vote, or was not needed
 		return n, "", nil
 	case r == nil:
 		return n, "", fmt.Errorf("%w: %s may have newer writes, and only the witness of the cell knows", fault.ErrConflict, nodeID(others[0]))
@@ -63,7 +67,8 @@ func lastNote(ctx context.Context, r register.Register, self raft.ServerID, c ra
 	ctx, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()
 	b, version, err := r.Load(ctx)
-	known := err == nil && len(b) > 0 && len(b) <= valueMost && json.Unmarshal(b, &n) == nil && n.of(c)
+	n, _ = parseNote(b)
+	known := err == nil && n.of(c)
 	switch {
 	case !known && third == "":
 		return note{}, "", nil // it may have got its vote when this node was away already; if not, there is none to ask
@@ -71,6 +76,7 @@ func lastNote(ctx context.Context, r register.Register, self raft.ServerID, c ra
 		return note{}, "", fmt.Errorf("%w, because the register does not answer: %w", errNewestUnknown, err)
 	case !known:
 		return note{}, "", fmt.Errorf("%w, because the register has nothing about this cell", errNewestUnknown)
+	case besidePair && len(n.Holders) == 2:
 	case !slices.Contains(n.Holders, self):
 		return n, version, fmt.Errorf("%w: %s alone has the newest writes, since %s", fault.ErrConflict, nodeID(n.Holders[0]), n.Since.UTC().Format(time.DateTime+" UTC"))
 	}

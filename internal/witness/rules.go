@@ -2,6 +2,18 @@ package witness
 
 import "github.com/hashicorp/raft"
 
+// Position names an entry of raft's log.
+type Position struct{ Term, Index uint64 }
+
+// Before reports whether a log that ends at p is older than one that ends at q, by Raft's rule.
+func (p Position) Before(q Position) bool {
+	return p.Term < q.Term || p.Term == q.Term && p.Index < q.Index
+}
+
+// Covers reports whether a log that ends at p is as new as what the witness has acknowledged. A zero
+// acked means that only the holders are known to have it.
+func (p Position) Covers(acked Position) bool { return acked != Position{} && !p.Before(acked) }
+
 // Seen is what the register says, as one node reads it.
 type Seen struct {
 	Term   uint64

@@ -28,7 +28,7 @@ func TestRegisterHangs(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
 			start := time.Now()
-			err = v.Look(ctx, "witness/x")
+			err = v.Look(ctx, "witness/x", a, 0)
 			return time.Since(start), err
 		}
 		for i := range 2 * callsMost {

@@ -29,10 +29,13 @@ const Address raft.ServerAddress = "witness"
 const (
 	callTime = 10 * time.Second // for one call of the register
 	turnTime = time.Second      // to wait for the turn: who does not get it asks again, and finds what was answered meanwhile
-)
 
-// valueMost bounds what is read of a register.
-const valueMost = 4 << 10
+	// writeEvery is how often a node writes although nothing has changed. That proves that it may
+	// write, and records a newer committed entry.
+	writeEvery = 10 * time.Minute
+	// downAfter is how long a register must fail before it counts as down.
+	downAfter = time.Second
+)
 
 var (
 	// ErrNoRegister means that a cell has a witness, and this node was opened without Options.Witness.
@@ -43,35 +46,16 @@ var (
 	ErrTaken = errors.New("the register is another cell's, or has something else in it; give each cell one of its own, or delete the value if that cell is gone")
 	// ErrSetBack means that the register has an older value than it had.
 	ErrSetBack = errors.New("the register was set back to an older value; two nodes could lead the cell by it, so it is not used any more")
+	// ErrOldDisk means that the register knows of entries or terms that this node had and has lost.
+	ErrOldDisk = errors.New("the disk of this node is an older copy, which lacks what the register has seen; start the other node")
 )
-
-// note is what stands in the register.
-type note struct {
-	Cell    string          // its id
-	Witness raft.ServerID   // by which raft knows it
-	Term    uint64          // of what follows
-	Holders []raft.ServerID // sorted
-	Since   time.Time       // when these became the holders, for people
-	Writes  uint64          // so far, so that no two values are equal
-	Free    bool            // the cell is given up, and another one may take the register
-}
-
-// name writes who the holders are from now on.
-func (n *note) name(term uint64, holders []raft.ServerID) {
-	if n.Term = term; !slices.Equal(n.Holders, holders) {
-		n.Holders, n.Since = holders, time.Now()
-	}
-}
-
-func (n *note) seenBy(self raft.ServerID) Seen {
-	holder := slices.Contains(n.Holders, self)
-	return Seen{Term: n.Term, Holder: holder, Only: holder && len(n.Holders) == 1}
-}
 
 // Voter is the witness as one node knows it. It is safe for concurrent use.
 type Voter struct {
 	register timeoutRegister
 	turn     chan struct{} // cap 1: held by who asks the register
+	writer   string        // names this process in what it writes
+	local    func() Local
 
 	// With turn held.
 	id     raft.ServerID // the witness of which writes is
@@ -79,6 +63,10 @@ type Voter struct {
 	broken bool          // it was set back
 	proved bool          // the register has shown that it compares before it replaces
 	doubt  bool          // a write has no answer, and may be done until another one is
+
+	loadTime, swapTime patience
+	backoffs           [purposes]backoff
+	throttled          backoff // by the store's own word, for all purposes
 
 	mu struct {
 		sync.Mutex
@@ -90,11 +78,19 @@ type Voter struct {
 	}
 }
 
+// Local is what a node knows of its cell when it writes the register.
+type Local struct {
+	Applied  Position // the last entry that it has applied
+	Diskless Lineage  // zero if the members have disks
+}
+
 // View is what a node knows of the register.
 type View struct {
+	Witness raft.ServerID   // that the last answer named
 	Holders []raft.ServerID // who has everything that the witness has acknowledged, by the last answer
 	Since   time.Time       // since when, by the clock of the node that wrote it
 	Answer  time.Time       // when the register answered last; zero = never
+	Wrote   time.Time       // when it took a write of this process last; zero = never
 	Err     error           // why it has not answered since, or cannot be used
 	Failing time.Time       // since when there is such an error
 	SetBack time.Time       // when it was noticed last that the register has an older value than it had
@@ -108,13 +104,30 @@ func (v View) Alone() raft.ServerID {
 	return ""
 }
 
+// Down reports whether the register has failed for so long that waiting for it is of no use.
+func (v View) Down() bool { return v.Err != nil && time.Since(v.Failing) >= downAfter }
+
+// Serves reports whether the witness id would let the node self go on alone: the register names the
+// node as a holder, answers it, and has taken a write from it.
+func (v View) Serves(id, self raft.ServerID) bool {
+	return v.Witness == id && v.Err == nil && !v.Wrote.IsZero() && slices.Contains(v.Holders, self)
+}
+
 // New makes one; a nil register gives nil.
 func New(r register.Register) *Voter {
 	if r == nil {
 		return nil
 	}
-	return &Voter{register: withTimeout(r), turn: make(chan struct{}, 1)}
+	return &Voter{
+		register: withTimeout(r),
+		turn:     make(chan struct{}, 1),
+		writer:   rand.Text(),
+		local:    func() Local { return Local{} },
+	}
 }
+
+// Connect gives the Voter its node. It is called before the register is asked. local must not block.
+func (v *Voter) Connect(local func() Local) { v.local = local }
 
 // View gives what is known of the register.
 func (v *Voter) View() View {
@@ -136,11 +149,11 @@ func (v *Voter) Alone(id raft.ServerID, term uint64) bool {
 	return v.mu.grant.In(id, term)
 }
 
-// Both reports whether the register names both nodes for a term.
-func (v *Voter) Both(term uint64) bool {
+// Both reports whether the register is known to name these two nodes, to the leader of a term.
+func (v *Voter) Both(id raft.ServerID, term uint64, holders []raft.ServerID) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.mu.both == term
+	return v.mu.both == term && v.mu.view.Witness == id && slices.Equal(v.mu.view.Holders, holders)
 }
 
 // Newer gives the term of the register if that is why this node, which leads term, cannot go on alone, and else 0. Only a new election
@@ -205,8 +218,9 @@ func (v *Voter) change() {
 
 var errBusy = errors.New("the register is being asked")
 
-// ask has f ask the register when its turn comes.
-func (v *Voter) ask(ctx context.Context, f func(context.Context) error) error {
+// ask has f ask the register when its turn comes. During a pause after failures it asks nothing, and
+// returns the last error.
+func (v *Voter) ask(ctx context.Context, why purpose, f func(context.Context) error) error {
 	patience := time.NewTimer(turnTime)
 	defer patience.Stop()
 	select {
@@ -217,36 +231,82 @@ func (v *Voter) ask(ctx context.Context, f func(context.Context) error) error {
 		return ctx.Err()
 	}
 	defer func() { <-v.turn }()
+	for _, b := range []*backoff{&v.throttled, &v.backoffs[why]} {
+		if time.Now().Before(b.next) {
+			return b.err
+		}
+	}
 	bounded, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()
 	err := f(bounded)
 	if ctx.Err() == nil { // else it is this node that gave up
-		v.mu.Lock()
-		defer v.mu.Unlock()
-		if err == nil {
-			v.mu.view.Failing = time.Time{}
-		} else if v.mu.view.Err == nil {
-			v.mu.view.Failing = time.Now()
-		}
-		v.mu.view.Err = err
-		v.change()
+		v.noteOutcome(why, err)
 	}
 	return err
 }
 
-// Claim asks for the witness's vote in a term or, for who leads it, for its acknowledgements. newer is the register's term if that is
-// what is in the way. After an error nothing is known, and it is to be asked again.
-func (v *Voter) Claim(ctx context.Context, id, self raft.ServerID, term uint64, leads bool) (ok bool, newer uint64, err error) {
-	err = v.ask(ctx, func(ctx context.Context) error {
-		if ok = v.Alone(id, term); ok {
+// noteOutcome records how an attempt has ended. It is called with turn held.
+func (v *Voter) noteOutcome(why purpose, err error) {
+	now := time.Now()
+	if err == nil {
+		v.backoffs[why] = backoff{}
+	} else {
+		v.backoffs[why].fail(err, pauseMax[why])
+		v.throttled = backoff{next: now.Add(retryAfter(err)), err: err}
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	view := &v.mu.view
+	if err == nil {
+		view.Answer, view.Failing = now, time.Time{}
+	} else if view.Err == nil {
+		view.Failing = now
+	}
+	view.Err = err
+	v.change()
+}
+
+// Vote asks for the witness's vote in a term, for a candidate whose log ends at last. newer is the
+// register's term if the vote is refused. After an error nothing is known, and the caller asks again.
+func (v *Voter) Vote(ctx context.Context, id, self raft.ServerID, term uint64, last Position) (ok bool, newer uint64, err error) {
+	return v.goAlone(ctx, id, self, term, func(n *note) (bool, error) {
+		// The node must not learn the register's term: it would ask for the next one.
+		if n.outdates(self, term, last) {
+			return false, ErrOldDisk
+		}
+		return n.seenBy(self, last).Votes(term), nil
+	})
+}
+
+// Claim asks for the witness's acknowledgements, for the leader of a term. Its results are those of Vote.
+func (v *Voter) Claim(ctx context.Context, id, self raft.ServerID, term uint64) (ok bool, newer uint64, err error) {
+	v.mu.Lock()
+	v.mu.both = 0 // from now on the other node must not be told that it is a holder
+	v.mu.Unlock()
+	return v.goAlone(ctx, id, self, term, func(n *note) (bool, error) {
+		return Seen{Term: n.Term}.Follows(term), nil
+	})
+}
+
+// goAlone writes that this node goes on alone in a term, if the register's value allows it.
+func (v *Voter) goAlone(ctx context.Context, id, self raft.ServerID, term uint64, allows func(*note) (bool, error)) (ok bool, newer uint64, err error) {
+	if v.Alone(id, term) {
+		return true, 0, nil
+	}
+	err = v.ask(ctx, toGoOn, func(ctx context.Context) error {
+		ok = v.Alone(id, term) // an attempt that had its turn meanwhile may have succeeded
+		if ok {
 			return nil
 		}
-		n, version, err := v.load(ctx, id)
+		n, version, err := v.load(ctx, id, 0)
 		if err != nil {
 			return err
 		}
-		seen := n.seenBy(self)
-		if leads && !seen.Follows(term) || !leads && !seen.Votes(term) {
+		allowed, err := allows(&n)
+		if err != nil {
+			return err
+		}
+		if !allowed {
 			newer = v.behind(n.Term)
 			return nil
 		}
@@ -299,12 +359,12 @@ func (v *Voter) share(id raft.ServerID, term uint64, p Progress) bool {
 // p is how far it is. Before anything is written this node stops being alone, whatever becomes of the write. newer is as in Claim: somebody
 // had the witness's vote for a term that has not come, and only a new term can release that.
 func (v *Voter) Release(ctx context.Context, id raft.ServerID, term uint64, holders []raft.ServerID, p Progress) (newer uint64, err error) {
-	err = v.ask(ctx, func(ctx context.Context) error {
-		n, version, err := v.load(ctx, id)
+	err = v.ask(ctx, toCheck, func(ctx context.Context) error {
+		n, version, err := v.load(ctx, id, term)
 		if err != nil {
 			return err
 		}
-		if !n.seenBy("").Follows(term) {
+		if !(Seen{Term: n.Term}).Follows(term) {
 			newer = v.behind(n.Term)
 			return nil
 		}
@@ -313,9 +373,14 @@ func (v *Voter) Release(ctx context.Context, id raft.ServerID, term uint64, hold
 		}
 		if v.doubt || !slices.Equal(n.Holders, holders) {
 			n.name(term, holders)
-			if err := v.swap(ctx, version, n); err != nil {
-				return err
-			}
+			n.Acked = Position{Term: term, Index: p.Own}
+			err = v.swap(ctx, version, n)
+		} else if v.writeDue(&n) || n.Acked == (Position{}) {
+			n.Acked = Position{Term: term, Index: p.Own}
+			err = v.rewrite(ctx, version, n)
+		}
+		if err != nil {
+			return err
 		}
 		v.mu.Lock()
 		defer v.mu.Unlock()
@@ -325,24 +390,57 @@ func (v *Voter) Release(ctx context.Context, id raft.ServerID, term uint64, hold
 	return newer, err
 }
 
-// Look asks the register whether it is there and has what it had.
-func (v *Voter) Look(ctx context.Context, id raft.ServerID) error {
-	return v.ask(ctx, func(ctx context.Context) error {
-		_, _, err := v.load(ctx, id)
-		return err
-	})
-}
-
-// Found makes a new witness of the register, for a leader when both nodes have everything. raft does not know it yet.
-func (v *Voter) Found(ctx context.Context, cell string, term uint64, holders []raft.ServerID) (id raft.ServerID, err error) {
-	err = v.ask(ctx, func(ctx context.Context) error {
-		v.forget()
-		b, version, err := v.register.Load(ctx)
+// Look asks the register whether it is there and has what it had. leads is the term that this node
+// leads, or 0. If the node is a holder, it also finds out now and then whether it may write.
+func (v *Voter) Look(ctx context.Context, id, self raft.ServerID, leads uint64) error {
+	return v.ask(ctx, toCheck, func(ctx context.Context) error {
+		n, version, err := v.load(ctx, id, leads)
 		if err != nil {
 			return err
 		}
-		var n note
-		if len(b) > 0 && (len(b) > valueMost || json.Unmarshal(b, &n) != nil || n.Cell != cell && !n.Free) {
+		// The value of a node that is alone names the process that wrote it, so nobody else writes it.
+		mayWrite := len(n.Holders) > 1 && slices.Contains(n.Holders, self) || v.Alone(id, leads)
+		if mayWrite && (v.doubt || v.writeDue(&n)) {
+			return v.rewrite(ctx, version, n)
+		}
+		return nil
+	})
+}
+
+// writeDue reports whether a value that is right should be written again: this process has not
+// written for long, or a later term has committed an entry.
+func (v *Voter) writeDue(n *note) bool {
+	return time.Since(v.View().Wrote) >= writeEvery || n.Committed.Term < v.local().Applied.Term
+}
+
+// rewrite writes a value with the same term and holders. Both nodes do this, and it is no failure
+// of the register if the other one was first.
+func (v *Voter) rewrite(ctx context.Context, version string, n note) error {
+	doubt := v.doubt
+	err := v.swap(ctx, version, n)
+	if err == nil || retryAfter(err) > 0 {
+		return err
+	}
+	_, now, unread := v.read(ctx)
+	if unread != nil || now == version {
+		return err
+	}
+	v.doubt = doubt // the version has changed, so this write cannot be done later
+	return nil
+}
+
+// Found makes a new witness of the register, for the leader of a term. Both holders have its log up to
+// the entry shared, which is of this term. raft does not know the witness yet.
+func (v *Voter) Found(ctx context.Context, cell string, term, shared uint64, holders []raft.ServerID) (id raft.ServerID, err error) {
+	err = v.ask(ctx, toFound, func(ctx context.Context) error {
+		v.forget()
+		b, version, err := v.read(ctx)
+		if err != nil {
+			return err
+		}
+		n, ok := parseNote(b)
+		ours := n.Cell == cell || v.local().Diskless.succeeds(n.Diskless)
+		if len(b) > 0 && (!ok || !ours && !n.Free) {
 			return ErrTaken
 		}
 		if !v.proved {
@@ -350,7 +448,15 @@ func (v *Voter) Found(ctx context.Context, cell string, term uint64, holders []r
 				return err
 			}
 		}
-		n = note{Cell: cell, Witness: raft.ServerID(prefix + rand.Text()), Term: term, Holders: holders, Since: time.Now(), Writes: n.Writes}
+		n = note{
+			Cell:    cell,
+			Witness: raft.ServerID(prefix + rand.Text()),
+			Term:    term,
+			Holders: holders,
+			Since:   time.Now(),
+			Writes:  n.Writes,
+			Acked:   Position{Term: term, Index: shared},
+		}
 		if err := v.swap(ctx, version, n); err != nil {
 			return err
 		}
@@ -361,6 +467,7 @@ func (v *Voter) Found(ctx context.Context, cell string, term uint64, holders []r
 }
 
 // prove finds out whether the register compares before it replaces, and leaves it with a value of no witness. n becomes that value.
+// Its requests may take all of callTime: a write that is given up would pass for a refused one.
 func (v *Voter) prove(ctx context.Context, version string, n *note) (now string, err error) {
 	next := note{Cell: n.Cell, Free: true, Writes: n.Writes}
 	if err := register.Prove(ctx, v.register, version, func() []byte {
@@ -375,21 +482,47 @@ func (v *Voter) prove(ctx context.Context, version string, n *note) (now string,
 	return now, err
 }
 
-func (v *Voter) load(ctx context.Context, id raft.ServerID) (n note, version string, err error) {
-	b, version, err := v.register.Load(ctx)
+// read returns the register's value as it is. It is called with turn held.
+func (v *Voter) read(ctx context.Context) (value []byte, version string, err error) {
+	err = v.loadTime.limit(ctx, func(ctx context.Context) (err error) {
+		value, version, err = v.register.Load(ctx)
+		return err
+	})
+	return value, version, err
+}
+
+// load returns the register's value if it is that of the witness id, and may be trusted. leads is the
+// term that this node leads, or 0. It is called with turn held.
+func (v *Voter) load(ctx context.Context, id raft.ServerID, leads uint64) (n note, version string, err error) {
+	b, version, err := v.read(ctx)
 	if err != nil {
 		return n, "", err
 	}
-	if len(b) > valueMost || json.Unmarshal(b, &n) != nil || n.Witness != id {
-		return n, "", ErrOther // nobody has this witness's vote any more: who is alone stays so
+	n, _ = parseNote(b)
+	// A value without holders gives no vote to anybody, so a node that is alone stays alone.
+	overruled := len(n.Holders) > 0 && n.Writer != v.writer && v.endAlone(id, leads)
+	if n.Witness != id {
+		return n, "", ErrOther
 	}
-	if v.id == id && (v.broken || n.Writes < v.writes) {
+	// Nobody else writes for a term that this node leads, or for an earlier one.
+	if v.id == id && (v.broken || n.Writes < v.writes) || overruled && n.Term <= leads {
 		v.wasSetBack()
 		v.forget()
 		return n, "", ErrSetBack
 	}
 	v.saw(n)
 	return n, version, nil
+}
+
+// endAlone ends the grant of this node, because another process has written the register. It reports
+// whether the node was alone in term.
+func (v *Voter) endAlone(id raft.ServerID, term uint64) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	alone := v.mu.grant.In(id, term)
+	v.mu.grant.Alone = false
+	v.change()
+	return alone
 }
 
 // wasSetBack is called with turn held.
@@ -401,17 +534,28 @@ func (v *Voter) wasSetBack() {
 	}
 }
 
+// swap writes n, with what this node knows of its cell. It is called with turn held.
 func (v *Voter) swap(ctx context.Context, version string, n note) error {
+	local := v.local()
 	n.Writes++
+	n.Writer, n.Diskless = v.writer, local.Diskless
+	if n.Committed.Before(local.Applied) {
+		n.Committed = local.Applied
+	}
 	b, err := json.Marshal(n)
 	if err != nil {
 		return err
 	}
-	err = v.register.Swap(ctx, version, b)
-	if v.doubt = err != nil; err == nil {
-		v.saw(n)
+	err = v.swapTime.limit(ctx, func(ctx context.Context) error { return v.register.Swap(ctx, version, b) })
+	v.doubt = err != nil
+	if err != nil {
+		return err
 	}
-	return err
+	v.saw(n)
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.mu.view.Wrote = time.Now()
+	return nil
 }
 
 // saw notes what the register has. Called with turn held.
@@ -420,7 +564,7 @@ func (v *Voter) saw(n note) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	view := &v.mu.view
-	view.Holders, view.Since, view.Answer = n.Holders, n.Since, time.Now()
+	view.Witness, view.Holders, view.Since = n.Witness, n.Holders, n.Since
 }
 
 // In gives the witness of a configuration, "" if there is none, and the voters beside it and a node.
@@ -441,3 +585,6 @@ func Nodes(c raft.Configuration) raft.Configuration {
 	c.Servers = slices.DeleteFunc(slices.Clone(c.Servers), func(s raft.Server) bool { return Is(s.ID) })
 	return c
 }
+
+// Pair returns two nodes in the order in which the register names them.
+func Pair(a, b raft.ServerID) []raft.ServerID { return []raft.ServerID{min(a, b), max(a, b)} }

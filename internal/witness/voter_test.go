@@ -77,7 +77,7 @@ func found(t *testing.T) (r *slot, id raft.ServerID, va, vb *Voter) {
 	t.Helper()
 	r = new(slot)
 	va, vb = New(r), New(r)
-	id, err := va.Found(t.Context(), "cell", 1, []raft.ServerID{a, b})
+	id, err := va.Found(t.Context(), "cell", 1, 1, []raft.ServerID{a, b})
 	if err != nil || !Is(id) {
 		t.Fatal(id, err)
 	}
@@ -86,7 +86,13 @@ func found(t *testing.T) (r *slot, id raft.ServerID, va, vb *Voter) {
 
 func claim(t *testing.T, v *Voter, id, self raft.ServerID, term uint64, leads, want bool) {
 	t.Helper()
-	ok, _, err := v.Claim(t.Context(), id, self, term, leads)
+	var ok bool
+	var err error
+	if leads {
+		ok, _, err = v.Claim(t.Context(), id, self, term)
+	} else {
+		ok, _, err = v.Vote(t.Context(), id, self, term, Position{})
+	}
 	if err != nil || ok != want || v.Alone(id, term) != want {
 		t.Fatalf("%s claims term %d: %v, %v, alone: %v", self, term, ok, err, v.Alone(id, term))
 	}
@@ -108,10 +114,10 @@ func TestVoter(t *testing.T) {
 	if ok, _ := va.Acknowledge(id, 2, 9, 0); !ok {
 		t.Error("alone, and nothing is acknowledged")
 	}
-	if release(t, va, id, 2, 8); !va.Alone(id, 2) || va.Both(2) || len(r.note(t).Holders) != 1 {
+	if release(t, va, id, 2, 8); !va.Alone(id, 2) || va.Both(id, 2, Pair(a, b)) || len(r.note(t).Holders) != 1 {
 		t.Errorf("the other lacks an entry: %+v", r.note(t))
 	}
-	if release(t, va, id, 2, 9); va.Alone(id, 2) || !va.Both(2) || len(r.note(t).Holders) != 2 {
+	if release(t, va, id, 2, 9); va.Alone(id, 2) || !va.Both(id, 2, Pair(a, b)) || len(r.note(t).Holders) != 2 {
 		t.Errorf("the other has everything: %+v", r.note(t))
 	}
 	before := r.note(t).Writes
@@ -142,12 +148,12 @@ func TestVoterNewerTerm(t *testing.T) {
 func TestVoterForgetsFirst(t *testing.T) {
 	r, id, va, _ := found(t)
 	for name, write := range map[string]func() error{
-		"claim": func() error { _, _, err := va.Claim(t.Context(), id, a, 3, true); return err },
+		"claim": func() error { _, _, err := va.Claim(t.Context(), id, a, 3); return err },
 		"release": func() error {
 			_, err := va.Release(t.Context(), id, 3, []raft.ServerID{a, b}, Progress{9, 9})
 			return err
 		},
-		"found": func() error { _, err := va.Found(t.Context(), "cell", 3, []raft.ServerID{a, b}); return err },
+		"found": func() error { _, err := va.Found(t.Context(), "cell", 3, 1, []raft.ServerID{a, b}); return err },
 	} {
 		claim(t, va, id, a, 2, true, true)
 		asked := false
@@ -172,11 +178,11 @@ func TestVoterDoubt(t *testing.T) {
 	r, id, va, _ := found(t)
 	release(t, va, id, 1, 1)
 	r.delay = true
-	if ok, _, err := va.Claim(t.Context(), id, a, 1, true); ok || err == nil || va.Alone(id, 1) {
+	if ok, _, err := va.Claim(t.Context(), id, a, 1); ok || err == nil || va.Alone(id, 1) {
 		t.Fatal(ok, err)
 	}
 	release(t, va, id, 1, 1) // the register says so, and would not for long
-	if r.late() || !va.Both(1) {
+	if r.late() || !va.Both(id, 1, Pair(a, b)) {
 		t.Errorf("a late write was done: %+v", r.note(t))
 	}
 }
@@ -188,7 +194,7 @@ func TestVoterSetBack(t *testing.T) {
 	claim(t, va, id, a, 2, true, true)
 	r.value = old
 	for range 2 {
-		if err := va.Look(t.Context(), id); !errors.Is(err, ErrSetBack) || va.Alone(id, 2) || !va.Lost() {
+		if err := va.Look(t.Context(), id, a, 2); !errors.Is(err, ErrSetBack) || va.Alone(id, 2) || !va.Lost() {
 			t.Errorf("%v, alone: %v, lost: %v", err, va.Alone(id, 2), va.Lost())
 		}
 		for range 9 { // others write to it
@@ -197,7 +203,7 @@ func TestVoterSetBack(t *testing.T) {
 			r.value, _ = json.Marshal(n)
 		}
 	}
-	id, err := va.Found(t.Context(), "cell", 2, []raft.ServerID{a, b})
+	id, err := va.Found(t.Context(), "cell", 2, 1, []raft.ServerID{a, b})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -209,13 +215,13 @@ func TestVoterLost(t *testing.T) {
 	r, old, va, vb := found(t)
 	claim(t, va, old, a, 2, true, true)
 	r.value = nil
-	if err := va.Look(t.Context(), old); !errors.Is(err, ErrOther) || !va.Alone(old, 2) || !va.Lost() {
+	if err := va.Look(t.Context(), old, a, 2); !errors.Is(err, ErrOther) || !va.Alone(old, 2) || !va.Lost() {
 		t.Errorf("%v, alone: %v, lost: %v", err, va.Alone(old, 2), va.Lost())
 	}
-	if ok, _, err := vb.Claim(t.Context(), old, b, 3, false); ok || !errors.Is(err, ErrOther) {
+	if ok, _, err := vb.Vote(t.Context(), old, b, 3, Position{}); ok || !errors.Is(err, ErrOther) {
 		t.Error(ok, err)
 	}
-	id, err := vb.Found(t.Context(), "cell", 1, []raft.ServerID{a, b})
+	id, err := vb.Found(t.Context(), "cell", 1, 1, []raft.ServerID{a, b})
 	if err != nil || id == old || va.Alone(id, 2) {
 		t.Errorf("%s after %s: alone: %v, %v", id, old, va.Alone(id, 2), err)
 	}
@@ -229,7 +235,7 @@ func TestVoterTaken(t *testing.T) {
 	r, _, va, _ := found(t)
 	for _, value := range [][]byte{r.value, []byte("a letter"), make([]byte, valueMost+1)} {
 		r.value = value
-		if id, err := va.Found(t.Context(), "another cell", 1, nil); !errors.Is(err, ErrTaken) {
+		if id, err := va.Found(t.Context(), "another cell", 1, 1, nil); !errors.Is(err, ErrTaken) {
 			t.Errorf("%.20q: %q, %v", value, id, err)
 		}
 	}
@@ -237,7 +243,7 @@ func TestVoterTaken(t *testing.T) {
 
 // Of all who ask for a term's vote at the same time one gets it, whatever becomes of answers.
 func TestVoterRace(t *testing.T) {
-	_, id, va, vb := found(t)
+	r, id, va, vb := found(t)
 	ctx, voters := t.Context(), map[raft.ServerID][]*Voter{a: {va, New(va.register)}, b: {vb, New(vb.register)}}
 	for term := range uint64(50) {
 		var wg sync.WaitGroup
@@ -246,7 +252,7 @@ func TestVoterRace(t *testing.T) {
 		for self, list := range voters {
 			for _, v := range list {
 				wg.Go(func() {
-					if ok, _, _ := v.Claim(ctx, id, self, term+2, false); ok {
+					if ok, _, _ := v.Vote(ctx, id, self, term+2, Position{}); ok {
 						mu.Lock()
 						defer mu.Unlock()
 						got[self]++
@@ -259,7 +265,7 @@ func TestVoterRace(t *testing.T) {
 		}
 		for self := range got {
 			for _, v := range voters[self] {
-				if v.Alone(id, term+2) {
+				if v.Alone(id, term+2) && v.writer == r.note(t).Writer { // of two copies the later one
 					release(t, v, id, term+2, 1)
 					break
 				}
@@ -278,7 +284,7 @@ func (b *blind) Swap(ctx context.Context, _ string, value []byte) error {
 
 // A store that does not compare would let both nodes go on alone. The cell makes no witness of it.
 func TestFoundProvesTheRegister(t *testing.T) {
-	if id, err := New(new(blind)).Found(t.Context(), "c", 1, []raft.ServerID{a, b}); !errors.Is(err, proof.ErrUnsafe) {
+	if id, err := New(new(blind)).Found(t.Context(), "c", 1, 1, []raft.ServerID{a, b}); !errors.Is(err, proof.ErrUnsafe) {
 		t.Errorf("a witness of a store that does not compare: %q, %v", id, err)
 	}
 }

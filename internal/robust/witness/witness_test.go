@@ -13,6 +13,7 @@ func TestWitness(t *testing.T) {
 		{"a node stops", false, model{terms: 2, writes: 1, crashes: 1}},
 		{"a lost disk", false, model{terms: 2, disks: 1}},
 		{"a lost value", false, model{terms: 2, values: 1}},
+		{"a third node comes", true, model{terms: 2, disks: 1, silent: true, moves: true}},
 		{"a node is replaced, and goes on", true, model{terms: 3, disks: 1, silent: true}},
 		{"a lost disk and a write", true, model{terms: 3, disks: 1, writes: 1}},
 		{"a lost disk and a lost value", true, model{terms: 3, disks: 1, values: 1}},
@@ -39,6 +40,7 @@ func TestMistakes(t *testing.T) {
 		{"a write that both are holders, without an answer, is taken for failed", model{keeps: true}, "both go on alone"},
 		{"alone by reading", model{reading: true}, "both go on alone"},
 		{"the new witness knows what the old one has granted", model{any: true, values: 1}, "both go on alone"},
+		{"a node that is not named gets the vote, whatever its log is", model{anybody: true, disks: 1, silent: true, moves: true}, "an acknowledged entry is lost"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			c.m.terms = 2

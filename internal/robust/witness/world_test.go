@@ -157,10 +157,18 @@ type register struct {
 	witness uint8 // 0 = it was lost
 	term    uint8
 	holders voters
+	acked   uint8 // with two holders: an entry of the term, up to which both have the log; 0 = not known
 }
 
-func (r register) seenBy(i int) witness.Seen {
-	return witness.Seen{Term: uint64(r.term), Holder: r.holders.has(i), Only: r.holders == 1<<i}
+func (m model) seenBy(r register, i int, log *book) witness.Seen {
+	var acked witness.Position
+	if r.acked > 0 && m.anybody {
+		acked = witness.Position{Index: 1}
+	} else if r.acked > 0 {
+		acked = witness.Position{Term: uint64(r.term), Index: uint64(r.acked)}
+	}
+	covers := witness.Position{Term: uint64(log.last()), Index: uint64(log.n)}.Covers(acked)
+	return witness.Seen{Term: uint64(r.term), Holder: r.holders.has(i) || covers, Only: r.holders == 1<<i}
 }
 
 // flight is what a server has written against the present version: a bit for each term, with the other holder if there is one. It may be
@@ -168,7 +176,15 @@ func (r register) seenBy(i int) witness.Seen {
 type flight struct {
 	alone uint8
 	both  [serversMost]uint8
-	found [serversMost]uint8 // a new witness
+	found [serversMost]uint8   // a new witness
+	acked [termsMost + 1]uint8 // by term: the entry that such a write names, the lowest if there are several
+}
+
+// shares notes the entry that a write with two holders names.
+func (f *flight) shares(m model, term, entry uint8) {
+	if m.moves && (f.acked[term] == 0 || entry < f.acked[term]) {
+		f.acked[term] = entry
+	}
 }
 
 type world struct {
@@ -202,11 +218,13 @@ type model struct {
 	disks                  uint8 // that are lost, each with a fresh node in its place
 	values                 uint8 // of the register that are lost
 	silent                 bool  // the old disk is not lost when the fresh node comes, only silent, and goes on
+	moves                  bool  // the fresh node votes before an old one goes, and values say which entry both holders have
 
 	early   bool // planted: the witness is on a node's side as soon as it was asked
 	keeps   bool // planted: a node is alone until the register says that both are holders
 	reading bool // planted: who reads that it is alone believes it
 	any     bool // planted: what one witness has granted the next one has, too
+	anybody bool // planted: with two holders, the witness votes for every node
 }
 
 func first() (w world) {
@@ -215,7 +233,7 @@ func first() (w world) {
 		w.server[i].there = true
 		w.server[i].log.add(entry(all))
 	}
-	w.reg = register{1, 0, 3}
+	w.reg = register{1, 0, 3, 0}
 	w.safe = w.server[0].log
 	return w
 }
@@ -337,11 +355,11 @@ func (m model) claim(w world, i int, then emit) {
 		return
 	}
 	for term := max(s.term, 1); term <= min(s.term+1, m.terms); term++ {
-		if (term > s.term || s.role == candidate) && !s.granted().In(ids[v.witness()], uint64(term)) && w.reg.seenBy(i).Votes(uint64(term)) {
+		if (term > s.term || s.role == candidate) && !s.granted().In(ids[v.witness()], uint64(term)) && m.seenBy(w.reg, i, &s.log).Votes(uint64(term)) {
 			m.asks(w, i, term, then, "$ asks for the vote of the witness")
 		}
 	}
-	if m.reading && s.role == candidate && w.reg.seenBy(i).Only && !m.alone(s) {
+	if m.reading && s.role == candidate && m.seenBy(w.reg, i, &s.log).Only && !m.alone(s) {
 		g := s.granted()
 		g.Begin(ids[v.witness()], uint64(s.term))
 		w.server[i].remember(g)
@@ -376,7 +394,7 @@ func (m model) lead(w world, i int, then emit) {
 		t.writes++
 		t.propose(i, 0, then, "$ takes a write")
 	}
-	if v.witness() != 0 && len(others) < 2 && v.witness() == w.reg.witness && w.reg.seenBy(i).Follows(term) {
+	if v.witness() != 0 && v.witness() == w.reg.witness && m.seenBy(w.reg, i, &s.log).Follows(term) {
 		if !s.granted().In(id, term) {
 			m.asks(w, i, s.term, then, "$, leading, writes that it goes on alone")
 		}
@@ -386,6 +404,7 @@ func (m model) lead(w world, i int, then emit) {
 				t.server[i].forget()
 			}
 			t.fly[i].both[others[0]] |= 1 << s.term
+			t.fly[i].shares(m, s.term, uint8(p.Own))
 			then(t, "$ writes that both have everything", i)
 		}
 	}
@@ -454,7 +473,9 @@ func (m model) change(w world, i int, then emit) {
 	v := s.log.voters()
 	others, p := w.others(i)
 	const fresh = 2
-	if w.server[fresh].there && !v.has(fresh) {
+	if m.moves {
+		m.move(w, i, then)
+	} else if w.server[fresh].there && !v.has(fresh) {
 		switch {
 		case len(others) == 1:
 			w.propose(i, v&^(1<<others[0]), then, "$ removes the old disk of the other")
@@ -473,7 +494,28 @@ func (m model) change(w world, i int, then emit) {
 		t.founded++
 		t.server[i].forget()
 		t.fly[i].found[others[0]] |= 1 << s.term
+		t.fly[i].shares(m, s.term, uint8(p.Own))
 		then(t, "$ makes a new witness", i)
+	}
+}
+
+// move has a leader give the fresh node a vote beside two nodes and the witness. Then the witness or
+// any other node goes.
+func (m model) move(w world, i int, then emit) {
+	const fresh = 2
+	v := w.server[i].log.voters()
+	others, _ := w.others(i)
+	switch {
+	case v.witness() == 0:
+	case len(others) == 1 && w.server[fresh].there && !v.has(fresh):
+		w.propose(i, v|1<<fresh, then, "$ offers a vote for the fresh node")
+	case len(others) == 2:
+		w.propose(i, v.nodes(), then, "$ removes the witness")
+		for _, other := range others {
+			if other != fresh {
+				w.propose(i, v&^(1<<other), then, "$ removes an old node")
+			}
+		}
 	}
 }
 
@@ -484,7 +526,7 @@ func (m model) store(w world, then emit) {
 		t.reg, t.fly = to, [serversMost]flight{}
 		for k := range t.server {
 			s := &t.server[k]
-			if k == i && s.ask != 0 && !s.got && to == (register{s.by, s.ask, 1 << i}) {
+			if k == i && s.ask != 0 && !s.got && to == (register{s.by, s.ask, 1 << i, 0}) {
 				s.got = true
 			} else if !s.got {
 				s.ask, s.by = 0, 0 // it failed, and no more is known of it
@@ -498,14 +540,14 @@ func (m model) store(w world, then emit) {
 	for i := range w.server {
 		for term := uint8(0); term <= m.terms; term++ {
 			if w.fly[i].alone>>term&1 != 0 {
-				set(i, register{w.reg.witness, term, 1 << i}, "the register notes that $ goes on alone")
+				set(i, register{w.reg.witness, term, 1 << i, 0}, "the register notes that $ goes on alone")
 			}
 			for o := range w.server {
 				if w.fly[i].both[o]>>term&1 != 0 {
-					set(i, register{w.reg.witness, term, 1<<i | 1<<o}, "the register notes for $ that both have everything")
+					set(i, register{w.reg.witness, term, 1<<i | 1<<o, w.fly[i].acked[term]}, "the register notes for $ that both have everything")
 				}
 				if w.fly[i].found[o]>>term&1 != 0 {
-					set(i, register{2, term, 1<<i | 1<<o}, "the register is a new witness, by $")
+					set(i, register{2, term, 1<<i | 1<<o, w.fly[i].acked[term]}, "the register is a new witness, by $")
 				}
 			}
 		}

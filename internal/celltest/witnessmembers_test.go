@@ -1,0 +1,111 @@
+package celltest
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+)
+
+func hasVoters(want int) func(chubby.Status) bool {
+	return func(s chubby.Status) bool {
+		return len(slices.DeleteFunc(s.Members, func(m chubby.Member) bool { return !m.Voter })) == want
+	}
+}
+
+// A third node has just got its vote, and the witness still has its own. Any one node may fail, also
+// if the third node has more of the log than the old follower.
+func TestWitnessWhileCellGrows(t *testing.T) {
+	for _, lost := range []string{"leader", "follower", "new node", "leader, ahead of the follower"} {
+		t.Run(lost, func(t *testing.T) {
+			inPair(t, func(t *testing.T, p testPair) {
+				third := p.Add()
+				for !hasVoters(3)(p.Node(third).Status()) {
+					time.Sleep(time.Millisecond)
+				}
+				victim, survivor := p.lead, p.other
+				switch lost {
+				case "follower":
+					victim, survivor = p.other, third
+				case "new node":
+					victim = third
+				case "leader, ahead of the follower":
+					p.Cut(p.lead, p.other)
+					p.Node(p.lead).Set(within(t, time.Millisecond), "/ahead", nil) // it need not be committed
+				}
+				p.Crash(victim)
+				p.Heal()
+				mustSet(t, p.Node(survivor), "/a", "1")
+			})
+		})
+	}
+}
+
+// A machine is swapped. The cell leader dies at the moment at which the old node has been removed.
+func TestWitnessWhileNodeMoves(t *testing.T) {
+	for _, pause := range []time.Duration{0, time.Second} {
+		inPair(t, func(t *testing.T, p testPair) {
+			third := p.Add()
+			awaitReady(t, p.Node(third))
+			time.Sleep(pause) // with a pause the witness has lost its vote in between
+			if err := p.Node(p.lead).RemoveMember(within(t, time.Minute), fmt.Sprint("n", p.other)); err != nil {
+				t.Fatal(err)
+			}
+			p.Crash(p.lead)
+			mustSet(t, p.Node(third), "/a", "1")
+		})
+	}
+}
+
+// With AutoReplace a spare takes the place of a dead node, which is removed. The witness stays.
+func TestWitnessWithSpare(t *testing.T) {
+	for at := time.Duration(0); at < 200*time.Millisecond; at += 70 * time.Millisecond {
+		inPair(t, func(t *testing.T, p testPair) {
+			spare := p.Add(func(o *chubby.Options) { o.Nonvoter = true })
+			time.Sleep(3*time.Second + at)
+			p.Crash(p.other)
+			awaitStatus(t, p.Node(p.lead), 10*time.Second, "the spare has replaced the dead node", func(s chubby.Status) bool {
+				return len(s.Members) == 2 && s.Tolerated == 1
+			})
+			p.Crash(p.lead)
+			mustSet(t, p.Node(spare), "/a", "1")
+		}, func(o *chubby.Options) { o.AutoReplace = 2 * time.Second })
+	}
+}
+
+// A witness that no node has in its settings loses its vote. So three nodes outlive the loss of one.
+func TestWitnessDropped(t *testing.T) {
+	dropped := false
+	inPair(t, func(t *testing.T, p testPair) {
+		dropped = true
+		for _, i := range []int{p.other, p.lead} {
+			p.Restart(i)
+			awaitReady(t, p.Node(i))
+		}
+		awaitStatus(t, p.Node(0), 5*time.Second, "the witness has no vote", func(s chubby.Status) bool { return !s.Witness.Votes })
+		awaitReady(t, p.Node(p.Add()))
+		p.Crash(0)
+		mustSet(t, p.Node(1), "/a", "1")
+	}, func(o *chubby.Options) {
+		if dropped {
+			o.Witness = nil
+		}
+	})
+}
+
+// Two replicas without disks are both restarted, and found a new cell. It takes the register over.
+func TestWitnessAfterDisklessRestart(t *testing.T) {
+	inPair(t, func(t *testing.T, p testPair) {
+		p.Crash(0)
+		p.Crash(1)
+		p.Restart(0)
+		p.Restart(1)
+		awaitReady(t, p.Node(1))
+		p.Crash(0)
+		mustSet(t, p.Node(1), "/a", "1")
+	}, func(o *chubby.Options) {
+		o.Peers, o.Join, o.Expect, o.Hooks.Disk = nil, []string{"n0:1", "n1:1"}, 2, nil
+	})
+}

@@ -1,0 +1,132 @@
+package celltest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+)
+
+// inDirs gives each node a directory below root.
+func inDirs(root string) func(*chubby.Options) {
+	return func(o *chubby.Options) { o.Dir, o.Hooks.Disk = filepath.Join(root, o.ID), nil }
+}
+
+// A node goes on alone and holds a lock. Then the register comes to name the other node, which a
+// partition hides from it. The first node stops taking calls, and the lock's context ends.
+func TestWitnessOverrules(t *testing.T) {
+	for _, cause := range []string{"set back", "recovered"} {
+		t.Run(cause, func(t *testing.T) {
+			root := t.TempDir()
+			inPair(t, func(t *testing.T, p testPair) {
+				var old []byte
+				p.store.change(func() { old = p.store.value })
+				p.Crash(p.other)
+				p.Partition([]int{0}, []int{1})
+				held := mustLock(t, p.Node(p.lead), "/lock").Context()
+				if cause == "set back" {
+					p.store.change(func() { p.store.value, p.store.writes = old, p.store.writes+1 })
+				} else {
+					dir := filepath.Join(root, fmt.Sprint("n", p.other))
+					if err := chubby.RecoverWith(dir, chubby.RecoverOptions{Witness: p.store, LoseWrites: true}); err != nil {
+						t.Fatal(err)
+					}
+				}
+				p.Restart(p.other)
+				mustSet(t, p.Node(p.other), "/a", "other")
+				time.Sleep(11 * time.Second)
+				if _, err := p.Node(p.lead).Set(within(t, 13*time.Second), "/a", nil); err == nil || held.Err() == nil {
+					t.Errorf("the first node goes on: its write returns %v, and its lock %v", err, held.Err())
+				}
+			}, inDirs(root))
+		})
+	}
+}
+
+// Both nodes are stopped, and one starts first, from an older copy of its directory. It does not lead
+// by the witness, and cannot be recovered by mistake. When the other node starts, nothing is lost.
+func TestWitnessRefusesOldDisk(t *testing.T) {
+	root := t.TempDir()
+	dir, copied := filepath.Join(root, "n0"), filepath.Join(root, "copy")
+	inPair(t, func(t *testing.T, p testPair) {
+		p.Stop(0)
+		if err := os.CopyFS(copied, os.DirFS(dir)); err != nil {
+			t.Fatal(err)
+		}
+		p.Restart(0)
+		for _, to := range []string{"n1", "n0"} {
+			awaitReady(t, p.Node(0))
+			if err := p.Node(0).TransferLeadership(within(t, time.Minute), to); err != nil {
+				t.Fatal(err)
+			}
+		}
+		mustSet(t, p.Node(0), "/kept", "on both disks")
+		time.Sleep(11 * time.Second)
+		p.Crash(1)
+		p.Crash(0)
+		if err := errors.Join(os.RemoveAll(dir), os.Rename(copied, dir)); err != nil {
+			t.Fatal(err)
+		}
+		p.Restart(0)
+		time.Sleep(3 * time.Second)
+		if s := p.Node(0).Status(); s.LeaderID != "" || !strings.Contains(s.Waits, "older copy") {
+			t.Errorf("the old disk is led by %q, and waits for %q", s.LeaderID, s.Waits)
+		}
+		p.Restart(1)
+		wantGet(t, p.Node(1), "/kept", "on both disks")
+	}, inDirs(root))
+}
+
+// Recovering a nonvoter asks the register. It is refused while one voter alone has the newest writes.
+func TestWitnessAskedForNonvoter(t *testing.T) {
+	for _, alone := range []bool{true, false} {
+		root := t.TempDir()
+		inPair(t, func(t *testing.T, p testPair) {
+			third := p.Add(func(o *chubby.Options) { o.Nonvoter = true })
+			mustSet(t, p.Node(third), "/a", "all")
+			wantGet(t, p.Node(third), "/a", "all")
+			p.Stop(third)
+			p.Crash(p.other)
+			if alone {
+				mustSet(t, p.Node(p.lead), "/a", "alone")
+			}
+			p.Crash(p.lead)
+			dir := filepath.Join(root, "n2")
+			if err := chubby.Recover(dir); !errors.Is(err, chubby.ErrConflict) {
+				t.Errorf("Recover without the register = %v, want ErrConflict", err)
+			}
+			err := chubby.RecoverWith(dir, chubby.RecoverOptions{Witness: p.store})
+			if alone && !errors.Is(err, chubby.ErrConflict) || !alone && err != nil {
+				t.Errorf("one voter was alone: %v; RecoverWith = %v", alone, err)
+			}
+		}, inDirs(root))
+	}
+}
+
+// One request gets no answer when the cell leader has died. Writes stop for about a second longer.
+func TestWitnessLostRequest(t *testing.T) {
+	for _, write := range []bool{false, true} {
+		inPair(t, func(t *testing.T, p testPair) {
+			var lost atomic.Bool
+			p.store.setGate(func(ctx context.Context, node string, writes bool) error {
+				if writes == write && node == fmt.Sprint("n", p.other) && !lost.Swap(true) {
+					<-ctx.Done()
+				}
+				return ctx.Err()
+			})
+			p.Crash(p.lead)
+			began := time.Now()
+			mustSet(t, p.Node(p.other), "/a", "1")
+			if took := time.Since(began); !lost.Load() || took > 2*time.Second {
+				t.Errorf("a request was lost: %v; writes stopped for %v", lost.Load(), took)
+			}
+		})
+	}
+}

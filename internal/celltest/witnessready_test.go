@@ -1,0 +1,264 @@
+package celltest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+)
+
+// gatedRegister is a register whose requests pass a gate first. The gate's error is the answer.
+type gatedRegister struct {
+	register
+	gate atomic.Pointer[func(ctx context.Context, node string, writes bool) error]
+}
+
+func (g *gatedRegister) setGate(gate func(ctx context.Context, node string, writes bool) error) {
+	g.gate.Store(&gate)
+}
+
+func (g *gatedRegister) option(o *chubby.Options) { o.Witness = registerLine{g, o.ID} }
+
+// registerLine is the way of one node to a gatedRegister.
+type registerLine struct {
+	to   *gatedRegister
+	node string
+}
+
+func (l registerLine) pass(ctx context.Context, writes bool) error {
+	if gate := l.to.gate.Load(); gate != nil && *gate != nil {
+		return (*gate)(ctx, l.node, writes)
+	}
+	return nil
+}
+
+func (l registerLine) Load(ctx context.Context) ([]byte, string, error) {
+	if err := l.pass(ctx, false); err != nil {
+		return nil, "", err
+	}
+	return l.to.Load(ctx)
+}
+
+func (l registerLine) Swap(ctx context.Context, version string, value []byte) error {
+	if err := l.pass(ctx, true); err != nil {
+		return err
+	}
+	return l.to.Swap(ctx, version, value)
+}
+
+// testPair is a cell of two nodes and a witness. lead is the node that led it at first.
+type testPair struct {
+	*chubbytest.Cell
+	store       *gatedRegister
+	lead, other int
+}
+
+// inPair runs f when either node may fail. All nodes are crashed afterwards, so the cell may stand still.
+func inPair(t *testing.T, f func(t *testing.T, p testPair), opts ...func(*chubby.Options)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		store := &gatedRegister{register: register{takes: 5 * time.Millisecond}}
+		cell := chubbytest.NewCell(t, 2, append([]func(*chubby.Options){store.option}, opts...)...)
+		defer func() {
+			for _, n := range cell.Nodes() {
+				cell.Crash(cell.Index(n))
+			}
+		}()
+		lead := cell.Index(cell.Leader())
+		awaitTolerance(t, cell.Node(lead), time.Minute)
+		f(t, testPair{cell, store, lead, 1 - lead})
+	})
+}
+
+// slowHeartbeat makes minutes of virtual time cheap.
+func slowHeartbeat(o *chubby.Options) {
+	o.HeartbeatTimeout, o.SessionLease = 5*time.Second, 5*time.Minute
+}
+
+func awaitReady(t *testing.T, n *chubby.Node) {
+	t.Helper()
+	if err := n.WaitReady(within(t, time.Minute)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// awaitStatus waits until the status of a node is as wanted.
+func awaitStatus(t *testing.T, n *chubby.Node, patience time.Duration, want string, is func(chubby.Status) bool) {
+	t.Helper()
+	for began := time.Now(); !is(n.Status()); time.Sleep(max(time.Since(began)/20, time.Millisecond)) {
+		if time.Since(began) > patience {
+			s := n.Status()
+			t.Fatalf("after %v, want that %s: %s is %s, waits for %q, witness %+v, members %+v", patience, want, s.ID, s.Role, s.Waits, s.Witness, s.Members)
+		}
+	}
+}
+
+func awaitTolerance(t *testing.T, leader *chubby.Node, patience time.Duration) {
+	t.Helper()
+	awaitStatus(t, leader, patience, "one node may fail", func(s chubby.Status) bool { return s.Tolerated == 1 })
+}
+
+// Each way of saying "the other node may go" is taken at its word, at the very moment: in a new cell,
+// after a restart, and after a partition.
+func TestWitnessReadyIsTrue(t *testing.T) {
+	promises := map[string]func(t *testing.T, p testPair){
+		"WaitReady": func(t *testing.T, p testPair) { awaitReady(t, p.Node(p.other)) },
+		"Ready": func(t *testing.T, p testPair) {
+			awaitStatus(t, p.Node(p.other), time.Minute, "it is ready", func(s chubby.Status) bool { return s.Ready })
+		},
+		"Tolerated": func(t *testing.T, p testPair) { awaitTolerance(t, p.Node(p.lead), time.Minute) },
+	}
+	for name, promise := range promises {
+		cash := func(t *testing.T, p testPair) {
+			promise(t, p)
+			p.Crash(p.lead)
+			mustSet(t, p.Node(p.other), "/a", "2")
+		}
+		t.Run(name+" in a new cell", func(t *testing.T) {
+			store := &gatedRegister{register: register{takes: 50 * time.Millisecond}}
+			inBubble(t, 2, func(t *testing.T, cell *chubbytest.Cell) {
+				awaitStatus(t, cell.Node(0), time.Minute, "a node leads", func(s chubby.Status) bool { return s.LeaderID != "" })
+				p := testPair{cell, store, 0, 1}
+				if cell.Node(0).Status().LeaderID == "n1" {
+					p.lead, p.other = 1, 0
+				}
+				cash(t, p)
+			}, store.option)
+		})
+		t.Run(name+" after a restart", func(t *testing.T) {
+			inPair(t, func(t *testing.T, p testPair) {
+				p.Crash(p.other)
+				mustSet(t, p.Node(p.lead), "/a", "1")
+				p.Restart(p.other)
+				cash(t, p)
+			})
+		})
+		t.Run(name+" after partitions", func(t *testing.T) {
+			inPair(t, func(t *testing.T, p testPair) {
+				for range 3 {
+					p.Heal()
+					time.Sleep(time.Second)
+					p.Partition([]int{0}, []int{1})
+					time.Sleep(time.Second)
+				}
+				p.lead = p.Index(p.Leader())
+				p.other = 1 - p.lead
+				p.Heal()
+				cash(t, p)
+			})
+		})
+	}
+}
+
+// An outage of the store takes no node out of service, and keeps none from starting.
+func TestWitnessOutageLeavesNodesReady(t *testing.T) {
+	inPair(t, func(t *testing.T, p testPair) {
+		p.store.change(func() { p.store.down = true })
+		time.Sleep(time.Minute)
+		for _, n := range p.Nodes() {
+			if s := n.Status(); !s.Ready || s.Tolerated != 0 || s.Witness.Trouble == "" {
+				t.Errorf("%s: ready %v, tolerated %d, trouble %q", s.ID, s.Ready, s.Tolerated, s.Witness.Trouble)
+			}
+		}
+		p.Restart(p.other)
+		awaitReady(t, p.Node(p.other))
+	}, slowHeartbeat)
+}
+
+// A rolling update that adds the witness gets past its first node.
+func TestWitnessIsAddedNodeByNode(t *testing.T) {
+	store, updated := new(gatedRegister), make(map[string]bool)
+	inBubble(t, 2, func(t *testing.T, cell *chubbytest.Cell) {
+		lead := cell.Index(cell.Leader())
+		for _, i := range []int{1 - lead, lead} {
+			updated[fmt.Sprint("n", i)] = true
+			cell.Restart(i)
+			awaitReady(t, cell.Node(i))
+		}
+		cell.Crash(1 - lead)
+		mustSet(t, cell.Node(lead), "/a", "1")
+	}, func(o *chubby.Options) {
+		if updated[o.ID] {
+			store.option(o)
+		}
+	})
+}
+
+// A node that may read the register and not write it says so before it has to take over: at its start,
+// and when it loses the right later.
+func TestWitnessReadOnly(t *testing.T) {
+	for _, restart := range []bool{true, false} {
+		inPair(t, func(t *testing.T, p testPair) {
+			p.store.setGate(func(_ context.Context, node string, writes bool) error {
+				if writes && node == fmt.Sprint("n", p.other) {
+					return errors.New("access denied")
+				}
+				return nil
+			})
+			if restart {
+				p.Restart(p.other)
+				err := p.Node(p.other).WaitReady(within(t, time.Minute))
+				if err == nil || !strings.Contains(err.Error(), "access denied") {
+					t.Errorf("WaitReady = %v, want the store's refusal", err)
+				}
+			} else {
+				time.Sleep(12 * time.Minute)
+			}
+			for range 10 { // a read that succeeds does not hide it
+				time.Sleep(7 * time.Second)
+				s, tolerated := p.Node(p.other).Status(), p.Node(p.lead).Status().Tolerated
+				if s.Witness.Trouble != "access denied" || s.Ready == restart || tolerated != 0 {
+					t.Fatalf("restart %v: trouble %q, ready %v, tolerated %d", restart, s.Witness.Trouble, s.Ready, tolerated)
+				}
+			}
+			p.store.setGate(nil)
+			awaitTolerance(t, p.Node(p.lead), time.Minute)
+		}, slowHeartbeat)
+	}
+}
+
+// A node with a slower disk becomes a holder again under load: if it keeps pace a little behind, and
+// if the leader alone writes faster than it can follow.
+func TestWitnessSlowerNode(t *testing.T) {
+	for _, c := range []struct{ disk, pause time.Duration }{
+		{20 * time.Millisecond, 10 * time.Millisecond},
+		{200 * time.Millisecond, 4 * time.Millisecond},
+	} {
+		inPair(t, func(t *testing.T, p testPair) {
+			p.Stop(p.other)
+			ctx, stop := context.WithCancel(t.Context())
+			done := make(chan struct{})
+			defer func() { stop(); <-done }()
+			go func() {
+				defer close(done)
+				for ; ctx.Err() == nil; time.Sleep(c.pause) {
+					p.Node(p.lead).Set(ctx, "/load", nil)
+				}
+			}()
+			time.Sleep(time.Second)
+			p.Restart(p.other)
+			p.SlowDisk(p.other, c.disk)
+			awaitTolerance(t, p.Node(p.lead), 30*time.Second)
+		})
+	}
+}
+
+// Restarts that are more than a minute apart are no flapping: the node counts again at once.
+func TestWitnessRareRestarts(t *testing.T) {
+	inPair(t, func(t *testing.T, p testPair) {
+		for range 5 {
+			time.Sleep(70 * time.Second)
+			p.Stop(p.other)
+			mustSet(t, p.Node(p.lead), "/a", "1")
+			p.Restart(p.other)
+			awaitTolerance(t, p.Node(p.lead), 5*time.Second)
+		}
+	}, func(o *chubby.Options) { o.HeartbeatTimeout = time.Second })
+}

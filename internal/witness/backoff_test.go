@@ -1,0 +1,115 @@
+package witness
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// moody is a register that answers after a delay, or with an error.
+type moody struct {
+	*slot
+	delay time.Duration
+	err   error
+	calls int
+}
+
+func (m *moody) answer(ctx context.Context) error {
+	m.calls++
+	select {
+	case <-time.After(m.delay):
+		return m.err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (m *moody) Load(ctx context.Context) ([]byte, string, error) {
+	if err := m.answer(ctx); err != nil {
+		return nil, "", err
+	}
+	return m.slot.Load(ctx)
+}
+
+func (m *moody) Swap(ctx context.Context, version string, value []byte) error {
+	if err := m.answer(ctx); err != nil {
+		return err
+	}
+	return m.slot.Swap(ctx, version, value)
+}
+
+// repeat calls f every 10 ms until it returns nil, or for at most d. It returns how long that took.
+func repeat(d time.Duration, f func() error) time.Duration {
+	began := time.Now()
+	for f() != nil && time.Since(began) < d {
+		time.Sleep(10 * time.Millisecond)
+	}
+	return time.Since(began)
+}
+
+// A store that refuses is asked less and less often. A node that must go on alone does not wait for the
+// pause of the routine checks, and notices the end of a long outage within 5 s.
+func TestBackoff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, id, _, _ := found(t)
+		m := &moody{slot: r, delay: time.Millisecond, err: errLine}
+		v := New(m)
+		look := func() error { return v.Look(t.Context(), id, a, 0) }
+		claim := func() error { _, _, err := v.Claim(t.Context(), id, a, 2); return err }
+		for _, c := range []struct {
+			name string
+			ask  func() error
+			most int
+		}{{"look", look, 7}, {"claim", claim, 13}} {
+			m.calls = 0
+			if repeat(time.Second, c.ask); m.calls < 10 {
+				t.Errorf("%s: %d requests in the first second", c.name, m.calls)
+			}
+			repeat(time.Minute, c.ask)
+			m.calls = 0
+			if repeat(time.Minute, c.ask); m.calls == 0 || m.calls > c.most {
+				t.Errorf("%s: %d requests in the second minute, want at most %d", c.name, m.calls, c.most)
+			}
+		}
+		m.err = nil
+		if took := repeat(time.Minute, claim); took > pauseMax[toGoOn]+time.Second {
+			t.Errorf("the end of the outage was noticed after %v", took)
+		}
+	})
+}
+
+type throttledError struct{ error }
+
+func (throttledError) RetryAfter() time.Duration { return 40 * time.Second }
+
+// A store that names a time is not asked before then, for any purpose.
+func TestRetryAfter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, id, _, _ := found(t)
+		m := &moody{slot: r, delay: time.Millisecond, err: errors.Join(errLine, throttledError{errLine})}
+		v := New(m)
+		if err := v.Look(t.Context(), id, a, 0); !errors.Is(err, errLine) {
+			t.Fatal(err)
+		}
+		m.err = nil
+		took := repeat(time.Minute, func() error { _, _, err := v.Claim(t.Context(), id, a, 2); return err })
+		if took < 40*time.Second || took > 41*time.Second {
+			t.Errorf("asked again after %v, want 40 s", took)
+		}
+	})
+}
+
+// A store that needs longer than a lost request is given still gets to answer, and then at once.
+func TestSlowStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, id, _, _ := found(t)
+		v := New(&moody{slot: r, delay: 3 * time.Second})
+		repeat(time.Minute, func() error { _, _, err := v.Claim(t.Context(), id, a, 2); return err })
+		if !v.Alone(id, 2) {
+			t.Fatal("the store never gets to answer")
+		}
+		claim(t, v, id, a, 3, true, true)
+	})
+}
