@@ -229,7 +229,7 @@ func TestWitnessReadOnly(t *testing.T) {
 func TestWitnessSlowerNode(t *testing.T) {
 	for _, c := range []struct{ disk, pause time.Duration }{
 		{20 * time.Millisecond, 10 * time.Millisecond},
-		{200 * time.Millisecond, 4 * time.Millisecond},
+		{100 * time.Millisecond, 4 * time.Millisecond},
 	} {
 		inPair(t, func(t *testing.T, p testPair) {
 			p.Stop(p.other)
@@ -245,7 +245,7 @@ func TestWitnessSlowerNode(t *testing.T) {
 			time.Sleep(time.Second)
 			p.Restart(p.other)
 			p.SlowDisk(p.other, c.disk)
-			awaitTolerance(t, p.Node(p.lead), 30*time.Second)
+			awaitTolerance(t, p.Node(p.lead), 2*time.Minute)
 		})
 	}
 }

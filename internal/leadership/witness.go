@@ -136,19 +136,19 @@ func (t *Term) awaitOther(id, other raft.ServerID, limit time.Duration) bool {
 	if !near && (taken == 0 || taken > written+written/4) {
 		return false
 	}
+	v.Freeze(true)
 	for {
 		before = now
-		v.Freeze(true)
 		var shared bool
 		now, shared = t.awaitProgress(other, limit, window, func(p witness.Progress) bool { return v.Shared(id, t.number, p) })
 		if shared {
 			return true
 		}
-		v.Freeze(false)
-		// The writes that have waited pass during this pause.
-		if now.Match == before.Match || n.Pause(t.ctx, window/50) != nil {
+		if now.Match == before.Match || t.ctx.Err() != nil {
+			v.Freeze(false)
 			return false
 		}
+		v.Admit(n.Raft.LastIndex()) // the writes that have waited, and no others
 	}
 }
 

@@ -44,7 +44,7 @@ type Grant struct {
 	Witness raft.ServerID // that granted it
 	Term    uint64        // in which this node was alone last
 	Alone   bool          // it still is
-	Frozen  bool          // while alone: nothing more is acknowledged but what the other node has
+	Frozen  bool          // while alone: beyond Acked, only what the other node has is acknowledged
 	Acked   uint64        // what was acknowledged to it alone in that term
 }
 
@@ -67,7 +67,7 @@ func (g *Grant) Acknowledges(id raft.ServerID, term, index, match uint64) bool {
 	if match >= index {
 		return true
 	}
-	if !g.In(id, term) || g.Frozen {
+	if !g.In(id, term) || g.Frozen && index > g.Acked {
 		return false
 	}
 	g.Acked = max(g.Acked, index)

@@ -201,6 +201,14 @@ func (v *Voter) Freeze(on bool) {
 	v.change()
 }
 
+// Admit lets a frozen witness acknowledge the entries up to index. The other node must get them too.
+func (v *Voter) Admit(index uint64) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.mu.grant.Acked = max(v.mu.grant.Acked, index)
+	v.change()
+}
+
 // Shared reports whether the other node has all that the witness has acknowledged to this one, which leads term.
 func (v *Voter) Shared(id raft.ServerID, term uint64, p Progress) bool {
 	v.mu.Lock()
