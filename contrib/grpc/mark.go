@@ -1,0 +1,49 @@
+package chubbygrpc
+
+import (
+	"context"
+	"strconv"
+
+	"google.golang.org/grpc/metadata"
+
+	"github.com/chubbygo/chubby/internal/serving"
+)
+
+// The metadata with which a client marks a call. Anybody can make up a mark, so it can only have a
+// call refused. The mark has no session: a call that waits is marked before its leader is elected.
+const (
+	generationKey = "chubby-leader" // a server whose own leadership is older was replaced
+	cellKey       = "chubby-cell-bin"
+	pathKey       = "chubby-path-bin"
+
+	// refusedKey is in the trailer of a call that was certainly not executed.
+	refusedKey = "chubby-refused"
+)
+
+// writeMark replaces a mark that a server has copied from its own caller.
+func writeMark(ctx context.Context, want serving.Want) context.Context {
+	md, ok := metadata.FromOutgoingContext(ctx)
+	if !ok {
+		md = metadata.MD{}
+	}
+	md.Set(generationKey, strconv.FormatUint(want.Generation, 10))
+	md.Set(cellKey, want.Cell)
+	md.Set(pathKey, want.Path)
+	return metadata.NewOutgoingContext(ctx, md)
+}
+
+func readMark(ctx context.Context) (want serving.Want) {
+	for _, text := range metadata.ValueFromIncomingContext(ctx, generationKey) {
+		generation, err := strconv.ParseUint(text, 10, 64)
+		if err == nil {
+			want.Generation = max(want.Generation, generation)
+		}
+	}
+	for _, cell := range metadata.ValueFromIncomingContext(ctx, cellKey) {
+		want.Cell = cell
+	}
+	for _, path := range metadata.ValueFromIncomingContext(ctx, pathKey) {
+		want.Path = path
+	}
+	return want
+}

@@ -1,0 +1,127 @@
+package chubbygrpc
+
+import (
+	"context"
+	"io"
+	"runtime/debug"
+	"sync/atomic"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/grpclog"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/chubbygo/chubby/internal/serving"
+)
+
+// serveStream calls handle for a stream that has entered t.
+//
+// RecvMsg and SendMsg ignore the handler's context, and gRPC interrupts them only when the
+// interceptors have returned. So handle runs in a goroutine, and serveStream returns without it if
+// it waits for the client when the term is over. Lead waits for that goroutine.
+func serveStream(t *serving.Term, s grpc.ServerStream, handle func(grpc.ServerStream) error) error {
+	ctx, release := t.Context(s.Context())
+	led := &serverStream{ServerStream: s, ctx: ctx, term: t}
+	var result struct {
+		err      error
+		panicked any
+	}
+	returned := make(chan struct{})
+	go func() {
+		defer t.Leave()
+		defer release()
+		defer close(returned)
+		defer func() {
+			result.panicked = recover()
+			if result.panicked != nil { // the stack does not go with the value
+				grpclog.Errorf("chubbygrpc: panic in the handler of a stream: %v\n%s", result.panicked, debug.Stack())
+			}
+		}()
+		result.err = status.Error(codes.Internal, "the handler has not returned") // after runtime.Goexit
+		result.err = handle(led)
+	}()
+	select {
+	case <-returned:
+	case <-t.Over.Done():
+		if led.transfers.Load() > 0 { // a later transfer sees that the term is over, and does not begin
+			return led.checkTerm()
+		}
+		<-returned
+	}
+	if result.panicked != nil {
+		panic(result.panicked)
+	}
+	return result.err
+}
+
+// serverStream is a stream that receives and sends nothing after its term is over.
+type serverStream struct {
+	grpc.ServerStream
+	ctx       context.Context
+	term      *serving.Term
+	transfers atomic.Int32 // calls of RecvMsg and SendMsg that run
+}
+
+func (s *serverStream) Context() context.Context { return s.ctx }
+
+func (s *serverStream) checkTerm() error {
+	if cause := s.term.Err(); cause != nil {
+		return status.Errorf(codes.Unavailable, "this server leads no more; open the stream again: %v", cause)
+	}
+	return nil
+}
+
+func (s *serverStream) transfer(op func(any) error, m any) error {
+	s.transfers.Add(1)
+	defer s.transfers.Add(-1)
+	if err := s.checkTerm(); err != nil {
+		return err
+	}
+	return op(m)
+}
+
+func (s *serverStream) SendMsg(m any) error { return s.transfer(s.ServerStream.SendMsg, m) }
+
+func (s *serverStream) RecvMsg(m any) error {
+	err := s.transfer(s.ServerStream.RecvMsg, m)
+	if over := s.checkTerm(); over != nil {
+		return over
+	}
+	return err
+}
+
+var errReplaced = status.Error(codes.Unavailable, "the leader was replaced and does not answer; open the stream again")
+
+// clientStream is a stream that sends nothing to a leader that was replaced, and ends when that
+// leader is silent.
+type clientStream struct {
+	grpc.ClientStream
+	leader *serving.Leader
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+}
+
+func (s *clientStream) abandon() { s.cancel(errReplaced) }
+
+func (s *clientStream) Header() (metadata.MD, error) {
+	defer s.leader.AfterReplaced(serving.Silence, s.abandon)()
+	return s.ClientStream.Header()
+}
+
+func (s *clientStream) SendMsg(m any) error {
+	if s.leader.Replaced.Err() != nil {
+		return io.EOF // as gRPC says of a stream that has ended: RecvMsg tells why
+	}
+	defer s.leader.AfterReplaced(serving.Silence, s.abandon)()
+	return s.ClientStream.SendMsg(m)
+}
+
+func (s *clientStream) RecvMsg(m any) error {
+	defer s.leader.AfterReplaced(serving.Silence, s.abandon)()
+	err := s.ClientStream.RecvMsg(m)
+	if status.Code(err) == codes.Canceled && context.Cause(s.ctx) == errReplaced {
+		return errReplaced
+	}
+	return err
+}
