@@ -51,7 +51,7 @@ func TestWitnessOverrules(t *testing.T) {
 }
 
 // Both nodes are stopped, and one starts first, from an older copy of its directory. It does not lead
-// by the witness, and cannot be recovered by mistake. When the other node starts, nothing is lost.
+// by the witness. When the other node starts, nothing is lost.
 func TestWitnessRefusesOldDisk(t *testing.T) {
 	root := t.TempDir()
 	dir, copied := filepath.Join(root, "n0"), filepath.Join(root, "copy")
