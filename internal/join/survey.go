@@ -59,7 +59,7 @@ func (r *Registrar) future(ledAt time.Time) error {
 		return fmt.Errorf("%w: most members of this node's cell have ended, and kept nothing with which they could come back; start the process again: it founds a new cell with the others, or joins theirs", fault.ErrNoQuorum)
 	}
 	if time.Since(ledAt) > r.c.Patience {
-		r.setObstacle(silentAddresses(r.resolver.known(), round))
+		r.setObstacle(r.silentAddresses(r.resolver.known(), round))
 	}
 	return nil
 }

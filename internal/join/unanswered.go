@@ -24,14 +24,14 @@ func noAnswer(err error) bool {
 
 // silentAddresses names those of named that keep a cell from being founded, with the cure. It is
 // nil if there are none, or if some cell has a leader.
-func silentAddresses(named []string, round map[string]Heard) error {
+func (r *Registrar) silentAddresses(named []string, round map[string]Heard) error {
 	var silent []string
 	for _, addr := range named {
 		h := round[addr]
 		if h.Led {
 			return nil
 		}
-		if noAnswer(h.Err) {
+		if noAnswer(h.Err) && r.resolver.lacks(addr) == nil {
 			silent = append(silent, addr)
 		}
 	}
