@@ -2,7 +2,6 @@ package transport
 
 import (
 	"crypto/tls"
-	"crypto/x509"
 	"sync"
 	"time"
 )
@@ -14,6 +13,7 @@ const certificateEvery = time.Minute
 // ownCertificate knows when the certificates end by which this node proves who it is. The zero value knows none.
 type ownCertificate struct {
 	fixed validity // of those in the configuration; zero = there are none, or they have no end
+	names []string // in those of the configuration
 	given bool     // there are functions that give others
 
 	mu    sync.Mutex
@@ -24,6 +24,7 @@ type ownCertificate struct {
 type certificateRequest struct {
 	again func() (*tls.Certificate, error)
 	good  validity
+	names []string
 }
 
 // validity is from when until when a certificate is good.
@@ -47,15 +48,16 @@ func (o *ownCertificate) watch(conf *tls.Config) {
 	}
 	for i := range conf.Certificates {
 		o.fixed = earlier(o.fixed, validityOf(&conf.Certificates[i]))
+		o.names = append(o.names, certificateNames(leafOf(&conf.Certificates[i]))...)
 	}
 }
 
 func (o *ownCertificate) ask(side int, get func() (*tls.Certificate, error)) (*tls.Certificate, error) {
 	c, err := get()
 	if err == nil && c != nil {
-		good := validityOf(c)
+		good, names := validityOf(c), certificateNames(leafOf(c))
 		o.mu.Lock()
-		o.asked[side] = certificateRequest{get, good}
+		o.asked[side] = certificateRequest{get, good, names}
 		o.mu.Unlock()
 	}
 	return c, err
@@ -89,10 +91,7 @@ func earlier(a, b validity) validity {
 }
 
 func validityOf(c *tls.Certificate) validity {
-	leaf := c.Leaf
-	if leaf == nil && len(c.Certificate) > 0 {
-		leaf, _ = x509.ParseCertificate(c.Certificate[0])
-	}
+	leaf := leafOf(c)
 	if leaf == nil {
 		return validity{} // a handshake will say what is wrong
 	}
