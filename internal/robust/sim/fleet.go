@@ -77,6 +77,8 @@ type mix struct {
 	slowDisk  time.Duration // of a write, on the disk of every second replica
 	nameTTL   time.Duration // for so long the name service repeats an answer
 	first     version
+
+	releaseOnCrash bool
 }
 
 func (m mix) diskless() bool { return m.shape == deployment || m.shape == pairInMemory }
@@ -136,6 +138,7 @@ func newFleet(t *testing.T, seed uint64, s shape) *fleet {
 	}
 	f.mu.tally = make(Tally)
 	f.mix = drawMix(f.rng, s)
+	f.mix.releaseOnCrash = seed%2 == 1
 	f.version = f.mix.first
 	f.net.Fast()
 	f.register.told = f.note
@@ -272,6 +275,7 @@ func (f *fleet) options(r *replica) chubby.Options {
 		HeartbeatTimeout: r.version.heartbeat,
 		AutoReplace:      r.version.autoReplace,
 		CacheBytes:       r.version.cacheBytes,
+		ReleaseOnCrash:   f.mix.releaseOnCrash,
 		MaxLogBytes:      logMost,
 		Insecure:         !f.mix.secret,
 	}

@@ -35,6 +35,9 @@ type link struct {
 // cut lets nothing out any more. With silent, the peers do not even learn that connections end.
 func (l *link) cut(silent bool) {
 	l.dead.Store(true)
+	if !silent && l.leaveProof() {
+		return
+	}
 	for _, r := range l.fleet.replicas() {
 		if silent {
 			l.fleet.net.Forget(l.replica.host, r.host)

@@ -26,6 +26,7 @@ var steps = []step{
 	{name: "update without Close", fits: bearsFailure, take: func(f *fleet) { f.update(killed) }},
 	{name: "version that crashes", fits: bearsFailure, take: (*fleet).undoCrashingVersion},
 	{name: "restart of all", fits: always, take: (*fleet).restartAll},
+	{name: "service leader dies", fits: both(releasesOnCrash, bearsFailure), take: (*fleet).killServiceLeader, calm: true},
 	{name: "witness added or dropped", fits: hasTwoVoters, take: (*fleet).toggleWitness},
 
 	{name: "update with surge", fits: isDeployment, take: (*fleet).updateWithSurge, calm: true},
