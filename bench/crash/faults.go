@@ -1,0 +1,250 @@
+//go:build linux
+
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// A fault is something that happens to a holder that lives.
+type fault struct {
+	name      string
+	needs     string // a program
+	sandboxed bool   // the holder runs in gVisor
+	trouble   string // why the holder is not covered; "" = it is
+
+	// prepare runs before any worker does, and returns what happens when the holder leads.
+	prepare func(l *lab, machine string) (strike func(holder *process) (undo func()))
+}
+
+const inBetween = "a proxy or NAT is in between"
+
+var faults = []fault{
+	{name: "frozen", prepare: freeze},
+	{name: "cut-off", prepare: cutOff},
+	{name: "forged", prepare: forgeSegments},
+	{name: "proxy", trouble: inBetween, prepare: restartProxies},
+	{name: "descriptor", prepare: closeDescriptors},
+	{name: "nat", needs: "nft", trouble: inBetween, prepare: forgeBehindNAT},
+	{name: "destroyed", needs: "ss", prepare: destroySockets},
+	{name: "gvisor", needs: "runsc", sandboxed: true, trouble: "the kernel does not sign", prepare: restartProxies},
+}
+
+// harass lets a fault strike the elected process, and fails if the cell takes that process for dead.
+func harass(l *lab, f fault, dialled bool) string {
+	if _, err := exec.LookPath(f.needs); f.needs != "" && err != nil {
+		return skipped + "the program " + f.needs + " is missing"
+	}
+	if f.sandboxed {
+		if err := l.chooseSandboxNetwork(); err != nil {
+			return skipped + err.Error()
+		}
+	}
+	own := settings{Machine: "a", Client: dialled, Sandboxed: f.sandboxed}
+	if dialled {
+		own.Machine = "x"
+	}
+	strike := f.prepare(l, own.Machine)
+	holder := l.start(own)
+	if dialled {
+		l.start(settings{Machine: "a"})
+	}
+	standby, third := l.start(settings{Machine: "b"}), l.start(settings{Machine: "c"})
+	holder.tell(orderCampaign)
+	l.nextLeader()
+	standby.tell(orderCampaign)
+	await("the standby", func() bool { return standby.ask(orderStatus).Waiters == 1 })
+	if f.trouble == "" {
+		holder.awaitLifelines()
+	} else {
+		for end := time.Now().Add(patience / 3); ; time.Sleep(10 * time.Millisecond) {
+			s := holder.ask(orderStatus).Crash
+			if s.Covered || strings.Contains(s.Trouble, f.trouble) { // if it is covered, see what comes of it
+				break
+			}
+			if time.Now().After(end) {
+				fail("the holder says %q, not %q", s.Trouble, f.trouble)
+			}
+		}
+	}
+
+	watch := 16 * time.Second // past the lease
+	if *short {
+		watch = 3 * time.Second
+	}
+	struck := time.Now()
+	undo := strike(holder)
+	text := fmt.Sprintf("the holder still leads after %v", watch)
+	kept := true
+	select {
+	case next := <-l.leaders:
+		took := next.since.Sub(struck).Round(time.Millisecond)
+		if took < provedWithin {
+			fail("A LIVING HOLDER WAS TAKEN FOR DEAD: the next one led after %v", took)
+		}
+		text, kept = fmt.Sprintf("the lease decided, after %v", took), false
+	case <-time.After(watch):
+	}
+	undo()
+	if standby.ask(orderStatus).Crashed+third.ask(orderStatus).Crashed > 0 {
+		fail("A LIVING HOLDER WAS TAKEN FOR DEAD: a session has ended as crashed")
+	}
+	if f.trouble != "" {
+		s := holder.ask(orderStatus).Crash
+		if s.Covered {
+			fail("the holder says that it is covered")
+		}
+		if f.sandboxed {
+			text += ", with runsc --network=" + l.sandboxNetwork
+		}
+		return text + "; not covered: " + f.trouble
+	}
+	holder.awaitLifelines()
+	if !kept {
+		return text
+	}
+	// The fault has not simply ended the lifelines for good: a real death is still proved.
+	killed := time.Now()
+	check(holder.cmd.Process.Kill())
+	took := l.nextLeader().since.Sub(killed).Round(time.Millisecond)
+	if took > provedWithin {
+		fail("%s, but its death afterwards took %v to tell", text, took)
+	}
+	return fmt.Sprintf("%s; killed, it is replaced in %v", text, took)
+}
+
+func nothing() {}
+
+func freeze(*lab, string) func(*process) func() {
+	return func(holder *process) func() {
+		check(holder.cmd.Process.Signal(syscall.SIGSTOP))
+		return func() { check(holder.cmd.Process.Signal(syscall.SIGCONT)) }
+	}
+}
+
+func cutOff(_ *lab, machine string) func(*process) func() {
+	return func(*process) func() {
+		sh("ip link set to-%s down", machine)
+		return func() { sh("ip link set to-%s up", machine) }
+	}
+}
+
+func closeDescriptors(*lab, string) func(*process) func() {
+	return func(holder *process) func() {
+		if closed := holder.ask(orderClose).Closed; closed != 2 {
+			fail("the holder has closed %d descriptors of lifelines, not 2", closed)
+		}
+		return nothing
+	}
+}
+
+// destroySockets has the holder's own kernel abort its connections.
+func destroySockets(_ *lab, machine string) func(*process) func() {
+	return func(*process) func() {
+		sh("ip netns exec %s ss -K -t dport = %s", machine, port)
+		return nothing
+	}
+}
+
+func forgeSegments(_ *lab, machine string) func(*process) func() {
+	f := startForger("to-" + machine)
+	return func(*process) func() {
+		before := droppedUnsigned()
+		if f.forge(subnet(machine)+".2") == 0 {
+			fail("the router has seen no signed connection")
+		}
+		await("the members' kernels to drop the forgeries", func() bool { return droppedUnsigned() > before })
+		return nothing
+	}
+}
+
+// forgeBehindNAT plays a NAT that gives up its connections, and says so in the holder's name.
+func forgeBehindNAT(_ *lab, machine string) func(*process) func() {
+	sh(`nft 'add table ip nat; add chain ip nat out { type nat hook postrouting priority 100; }
+		add rule ip nat out ip saddr %s.2 masquerade'`, subnet(machine))
+	f := startForger("to-b")
+	return func(*process) func() {
+		f.forge(subnet("b") + ".1")
+		return nothing
+	}
+}
+
+// restartProxies puts a proxy on the router in front of each member. A restart closes all its connections.
+func restartProxies(l *lab, _ string) func(*process) func() {
+	var mu sync.Mutex
+	var conns []net.Conn
+	pass := func(front net.Conn, to string) {
+		defer front.Close()
+		back, err := net.Dial("tcp", to)
+		if err != nil {
+			return
+		}
+		mu.Lock()
+		conns = append(conns, front, back)
+		mu.Unlock()
+		go func() {
+			defer back.Close()
+			_, _ = io.Copy(back, front)
+		}()
+		_, _ = io.Copy(front, back)
+	}
+	for member, addr := range l.peers {
+		l.peers[member] = subnet(member) + ".1:" + port
+		listener := must(net.Listen("tcp", l.peers[member]))
+		go func() {
+			for {
+				go pass(must(listener.Accept()), addr)
+			}
+		}()
+	}
+	return func(*process) func() {
+		mu.Lock()
+		defer mu.Unlock()
+		for _, c := range conns {
+			_ = c.Close()
+		}
+		return nothing
+	}
+}
+
+// chooseSandboxNetwork prefers gVisor's own network stack. Older versions refuse it on new kernels; then
+// the sandbox uses the stack of its machine, and gVisor still answers the socket options.
+func (l *lab) chooseSandboxNetwork() (err error) {
+	for _, l.sandboxNetwork = range []string{"sandbox", "host"} {
+		var out []byte
+		out, err = l.sandbox("y", []string{"/bin/true"}).CombinedOutput()
+		if err == nil {
+			return nil
+		}
+		err = fmt.Errorf("gVisor does not start here: %w: %s", err, out)
+	}
+	return err
+}
+
+// sandbox returns the command that runs args in gVisor, on a machine.
+func (l *lab) sandbox(machine string, args []string) *exec.Cmd {
+	dir := l.dir
+	type object = map[string]any
+	bundle := filepath.Join(dir, "bundle-"+machine)
+	check(os.MkdirAll(bundle, 0o700))
+	spec := object{
+		"ociVersion": "1.0.0",
+		"root":       object{"path": "/", "readonly": true},
+		"mounts":     []object{{"type": "bind", "source": dir, "destination": dir, "options": []string{"rw"}}},
+		"process":    object{"args": args, "cwd": "/"},
+		"linux":      object{"namespaces": []object{{"type": "network", "path": "/run/netns/" + machine}}},
+	}
+	check(os.WriteFile(filepath.Join(bundle, "config.json"), must(json.Marshal(spec)), 0o600))
+	return exec.Command("runsc", "--root=/run/runsc", "--ignore-cgroups", "--network="+l.sandboxNetwork,
+		"run", "--bundle", bundle, machine)
+}

@@ -1,0 +1,184 @@
+//go:build linux
+
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	// provedWithin tells a proof from the default lease, which frees no lock in less than 9 s.
+	provedWithin = 6 * time.Second
+
+	// The medians are judged only from so many kills on.
+	killsToJudge    = 100
+	medianMax       = 50 * time.Millisecond
+	medianMaxLeader = 400 * time.Millisecond // if the dead process also led the cell
+)
+
+// killElected kills the elected process again and again, in three ways, and starts it anew.
+func killElected(l *lab, dialled bool) string {
+	members := l.startMembers()
+	candidates := members
+	if dialled {
+		candidates = []*process{l.start(settings{Machine: "x", Client: true}), l.start(settings{Machine: "y", Client: true})}
+	}
+	for _, p := range candidates {
+		p.tell(orderCampaign)
+	}
+	ways, note := []string{"SIGKILL", "panic", "OOM kill"}, ""
+	cgroup, err := makeCgroup(l.dir)
+	if err != nil {
+		ways, note = ways[:2], "\nno OOM kills: "+err.Error()
+	}
+	var plain, ledCell []time.Duration
+	byWay := make(map[string][]time.Duration)
+	elected := l.nextLeader().process
+	for i := range *kills / 2 {
+		elected.awaitLifelines()
+		var cell report
+		for _, m := range members {
+			await("the candidates", func() bool {
+				cell = m.ask(orderStatus)
+				return cell.Ready && cell.Waiters == len(candidates)-1
+			})
+		}
+		way := ways[i%len(ways)]
+		died := time.Now()
+		switch way {
+		case "SIGKILL":
+			check(elected.cmd.Process.Kill())
+		case "panic":
+			elected.tell(orderPanic)
+		default:
+			check(os.WriteFile(cgroup+"/cgroup.procs", []byte(strconv.Itoa(elected.cmd.Process.Pid)), 0))
+			elected.tell(orderAllocate)
+		}
+		next := l.nextLeader()
+		if way == "OOM kill" {
+			died = time.Unix(0, l.board.alive.Load())
+		}
+		took := next.since.Sub(died)
+		if took > provedWithin {
+			fail("kill %d (%s): the next one led after %v", i+1, way, took)
+		}
+		if cell.CellLeader == elected.Machine {
+			ledCell = append(ledCell, took)
+		} else {
+			plain, byWay[way] = append(plain, took), append(byWay[way], took)
+		}
+		<-elected.ended
+		again := l.start(elected.settings)
+		again.tell(orderCampaign)
+		candidates[slices.Index(candidates, elected)] = again
+		elected = next.process
+	}
+	text := "the next one leads after: " + summarize(plain)
+	for _, way := range ways {
+		if !*short {
+			text += "\n  " + way + ": " + summarize(byWay[way])
+		}
+	}
+	if !dialled {
+		text += "\nif the dead one also led the cell: " + summarize(ledCell)
+	}
+	if *kills >= killsToJudge && (median(plain) > medianMax || median(ledCell) > medianMaxLeader) {
+		fail("%s\nthe medians should be at most %v and %v", text, medianMax, medianMaxLeader)
+	}
+	return text + note
+}
+
+func median(times []time.Duration) time.Duration {
+	if len(times) == 0 {
+		return 0
+	}
+	return slices.Sorted(slices.Values(times))[len(times)/2]
+}
+
+func summarize(times []time.Duration) string {
+	if len(times) == 0 {
+		return "no kills"
+	}
+	const unit = 100 * time.Microsecond
+	return fmt.Sprintf("median %v, at most %v, in %d kills", median(times).Round(unit), slices.Max(times).Round(unit), len(times))
+}
+
+// cgroupOf returns the path of a lab's memory cgroup, and its files with their values. With cgroup v1
+// it lies inside the cgroup of this process. Version 2 allows no limits below a cgroup with processes.
+func cgroupOf(dir string) (path string, limits [][2]string) {
+	const limit = "16M"
+	own, _ := os.ReadFile("/proc/self/cgroup")
+	for line := range strings.Lines(string(own)) {
+		if _, parent, ok := strings.Cut(strings.TrimSpace(line), ":memory:"); ok {
+			path = filepath.Join("/sys/fs/cgroup/memory", parent, filepath.Base(dir))
+			return path, [][2]string{{"memory.limit_in_bytes", limit}, {"memory.swappiness", "0"}, {"memory.oom_control", "0"}}
+		}
+	}
+	return filepath.Join("/sys/fs/cgroup", filepath.Base(dir)), [][2]string{{"memory.max", limit}, {"memory.swap.max", "0"}}
+}
+
+func makeCgroup(dir string) (string, error) {
+	path, limits := cgroupOf(dir)
+	if err := os.Mkdir(path, 0o755); err != nil {
+		return "", err
+	}
+	for _, limit := range limits {
+		file := filepath.Join(path, limit[0])
+		if _, err := os.Stat(file); err != nil {
+			return "", err
+		}
+		if err := os.WriteFile(file, []byte(limit[1]), 0); err != nil {
+			return "", err
+		}
+	}
+	return path, nil
+}
+
+// removeCgroup is called when the lab has ended. Most labs have made none.
+func removeCgroup(dir string) {
+	path, _ := cgroupOf(dir)
+	_ = os.Remove(path)
+}
+
+// measureMemory compares what a crowd of dialled clients costs the members, without and with lifelines.
+func measureMemory(l *lab) string {
+	const most = 20_000 // bytes for each client
+	var resident [2]int
+	for i, uncovered := range []bool{true, false} {
+		members := l.startMembers()
+		crowd := l.start(settings{Machine: "x", Client: true, Crowd: *clients - 1, Uncovered: uncovered})
+		crowd.ask(orderStatus)
+		want := 2 * len(members)
+		if !uncovered {
+			want += 2 * *clients
+		}
+		await("all lifelines", func() bool {
+			armed := 0
+			for _, m := range members {
+				armed += m.ask(orderStatus).Lifelines
+			}
+			return armed == want
+		})
+		for _, m := range members {
+			resident[i] += m.ask(orderMemory).Resident
+		}
+		for _, p := range append(members, crowd) {
+			check(p.cmd.Process.Kill())
+			<-p.ended
+			check(os.RemoveAll(filepath.Join(l.dir, p.Machine)))
+		}
+	}
+	more := resident[1] - resident[0]
+	text := fmt.Sprintf("%d clients: the three members together have %.1f MB resident without lifelines, and %.1f MB more with them",
+		*clients, float64(resident[0])/1e6, float64(more)/1e6)
+	if *clients >= 1000 && more > most**clients {
+		fail("%s", text)
+	}
+	return text
+}

@@ -1,0 +1,163 @@
+//go:build linux
+
+// Crash kills holders with ReleaseOnCrash, and harasses holders that live. See README.md.
+//
+// The program runs in three roles. As the command, it starts one lab for each case. A lab is the
+// router of a network of its own, and starts workers on the machines behind it. A worker is a member
+// of the cell or a dialled client.
+package main
+
+import (
+	"bytes"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"regexp"
+	"runtime"
+	"strings"
+	"sync"
+	"syscall"
+)
+
+var (
+	kills   = flag.Int("kills", 200, "how often the elected process is killed: half members, half dialled clients")
+	clients = flag.Int("clients", 1000, "dialled clients for the case memory")
+	short   = flag.Bool("short", false, "6 kills, and each fault once for 3 s; four cases at a time")
+	only    = flag.String("run", "", "run only the cases that match this regular expression")
+	labOf   = flag.String("lab", "", "for the program itself: run this case in the present namespaces")
+	work    = flag.String("worker", "", "for the program itself: be a worker with these settings")
+)
+
+// A trial is one case. It returns what it has seen, for people.
+type trial struct {
+	name string
+	run  func(*lab) string
+}
+
+func trials() []trial {
+	all := []trial{
+		{"kill/member", func(l *lab) string { return killElected(l, false) }},
+		{"kill/client", func(l *lab) string { return killElected(l, true) }},
+	}
+	for i, f := range faults {
+		for j, kind := range []string{"member", "client"} {
+			if !*short || i%2 == j {
+				all = append(all, trial{f.name + "/" + kind, func(l *lab) string { return harass(l, f, kind == "client") }})
+			}
+		}
+	}
+	if !*short {
+		all = append(all, trial{"memory", measureMemory})
+	}
+	return all
+}
+
+func main() {
+	flag.Parse()
+	if *short {
+		*kills = 6
+	}
+	chosen, err := regexp.Compile(*only)
+	switch {
+	case err != nil || flag.NArg() > 0 || *kills < 2 || *clients < 1:
+		flag.Usage()
+		os.Exit(2)
+	case *work != "":
+		runWorker(*work)
+	case *labOf != "":
+		runLab(*labOf)
+	default:
+		if why := unfit(); why != "" {
+			fmt.Println("crash: skipped, because", why)
+		} else if !runTrials(chosen) {
+			os.Exit(1)
+		}
+	}
+}
+
+// unfit says why no case can run here, or "".
+func unfit() string {
+	if os.Geteuid() != 0 {
+		return "network namespaces take root"
+	}
+	if _, err := exec.LookPath("ip"); err != nil {
+		return "the program ip is missing (iproute2)"
+	}
+	probe := exec.Command("ip", "link", "add", "left", "type", "veth", "peer", "name", "right")
+	probe.SysProcAttr = isolated()
+	if out, err := probe.CombinedOutput(); err != nil {
+		return fmt.Sprintf("this machine makes no network namespaces: %v %s", err, out)
+	}
+	return ""
+}
+
+// isolated gives a process a network, mounts and process IDs of its own. All that it starts ends with it.
+func isolated() *syscall.SysProcAttr {
+	return &syscall.SysProcAttr{
+		Cloneflags:   syscall.CLONE_NEWNET | syscall.CLONE_NEWPID,
+		Unshareflags: syscall.CLONE_NEWNS,
+		Pdeathsig:    syscall.SIGKILL,
+	}
+}
+
+// runTrials reports whether there were cases, and all of them passed.
+func runTrials(chosen *regexp.Regexp) bool {
+	atOnce := 1 // so that cases do not disturb each other's times
+	if *short {
+		atOnce = 4
+	}
+	places := make(chan struct{}, atOnce)
+	var wg sync.WaitGroup
+	var mu sync.Mutex
+	ran, failed := 0, 0
+	for _, t := range trials() {
+		if !chosen.MatchString(t.name) {
+			continue
+		}
+		ran++
+		places <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-places }()
+			out, err := startLab(t.name)
+			mu.Lock()
+			defer mu.Unlock()
+			verdict := "ok"
+			if err != nil {
+				verdict = "FAIL"
+				failed++
+			} else if strings.HasPrefix(out, skipped) {
+				verdict = "skip"
+			}
+			fmt.Printf("%-4s %-18s %s\n", verdict, t.name, strings.ReplaceAll(out, "\n", "\n"+strings.Repeat(" ", 24)))
+		})
+	}
+	wg.Wait()
+	if ran == 0 {
+		fmt.Println("crash: no case matches", chosen)
+	}
+	return ran > 0 && failed == 0
+}
+
+// startLab runs one case in namespaces of its own, and returns what it printed.
+func startLab(name string) (string, error) {
+	runtime.LockOSThread() // Pdeathsig goes by the thread
+	defer runtime.UnlockOSThread()
+	dir, err := os.MkdirTemp("", "chubby-crash-")
+	if err != nil {
+		return err.Error(), err
+	}
+	defer os.RemoveAll(dir)
+	defer removeCgroup(dir)
+	self, err := os.Executable()
+	if err != nil {
+		return err.Error(), err
+	}
+	cmd := exec.Command(self, append([]string{"-lab", name}, os.Args[1:]...)...)
+	cmd.Dir, cmd.SysProcAttr = dir, isolated()
+	out, err := cmd.CombinedOutput()
+	if err != nil && len(out) == 0 {
+		return err.Error(), err
+	}
+	return string(bytes.TrimSpace(out)), err
+}

@@ -1,0 +1,75 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"runtime"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+)
+
+// BenchmarkReleaseOnCrash shows what lifelines cost calls, on a follower of three nodes in memory.
+func BenchmarkReleaseOnCrash(b *testing.B) {
+	ctx := context.Background()
+	for _, option := range []bool{false, true} {
+		b.Run(fmt.Sprint("option=", option), func(b *testing.B) {
+			node := openCell(b, option)
+			b.Run("op=put", func(b *testing.B) {
+				for b.Loop() {
+					if _, err := node.Set(ctx, "/a", []byte("value")); err != nil {
+						b.Fatal(err)
+					}
+				}
+			})
+			b.Run("op=lock", func(b *testing.B) {
+				for b.Loop() {
+					l, err := node.Lock(ctx, "/l")
+					if err == nil {
+						err = l.Unlock(ctx)
+					}
+					if err != nil {
+						b.Fatal(err)
+					}
+				}
+			})
+		})
+	}
+}
+
+// openCell returns a follower. With the option, it has its lifelines if the system has any.
+func openCell(b *testing.B, option bool) *chubby.Node {
+	peers := make(map[string]string)
+	var reserved []net.Listener
+	for _, id := range []string{"a", "b", "c"} {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			b.Fatal(err)
+		}
+		peers[id], reserved = l.Addr().String(), append(reserved, l)
+	}
+	for _, l := range reserved {
+		_ = l.Close()
+	}
+	var nodes []*chubby.Node
+	for id, addr := range peers {
+		n, err := chubby.Open(chubby.Options{ID: id, Listen: addr, Peers: peers, ReleaseOnCrash: option})
+		if err != nil {
+			b.Fatal(err)
+		}
+		b.Cleanup(func() { _ = n.Close() })
+		nodes = append(nodes, n)
+	}
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+		for _, n := range nodes {
+			s := n.Status()
+			if s.Ready && s.Role == chubby.RoleFollower && (!option || runtime.GOOS != "linux" || len(s.Crash.Lifelines) == 2) {
+				return n
+			}
+		}
+	}
+	b.Skipf("no follower with lifelines: %+v", nodes[0].CrashStatus())
+	return nil
+}
