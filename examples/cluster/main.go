@@ -5,7 +5,7 @@
 // It starts three node processes on ports 8900, 8901 and 8902, with their data in a temporary directory. Then you see:
 //
 //   - the three services, each with a node in it, elect a leader; its process is killed, and another service takes over, with a
-//     larger fencing token;
+//     larger fencing token: on Linux at once, by Options.ReleaseOnCrash, and elsewhere after a short lease;
 //   - a lock that protects a resource: a request with an old fencing token comes late and is refused;
 //   - a message that the leader publishes and the others read;
 //   - a name server, from which the killed service has gone by itself;
@@ -13,7 +13,7 @@
 //   - the killed process come back and catch up with what it missed;
 //   - the address of a page that shows who leads, holds and waits, and what has happened.
 //
-// It takes about 5 s, ends by itself, leaves nothing running and nothing on disk. With -stay the cell runs on, and its page stays open,
+// It takes a few seconds, ends by itself, leaves nothing running and nothing on disk. With -stay the cell runs on, and its page stays open,
 // until you type Ctrl-C. If other programs have the ports, use
 // -ports 9000,9001,9002.
 //

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"runtime"
 	"sync"
 	"syscall"
 	"time"
@@ -21,16 +22,18 @@ import (
 )
 
 const (
-	// sessionLease is short so that the show is: it is how long the others wait for a leader that was killed. The seed's
-	// files have no word for it, and its default of 12 s is the better choice for a service.
-	sessionLease = 2 * time.Second
-	requestTime  = time.Minute // for one request; only a show that has gone wrong takes so long
+	// shortLease keeps the show short where ReleaseOnCrash cannot work: then it is how long the others wait for a
+	// leader that was killed. The default of 12 s is the better choice for a service.
+	shortLease  = 2 * time.Second
+	coverTime   = 5 * time.Second // how long a node waits for its first lifeline
+	requestTime = time.Minute     // for one request; only a show that has gone wrong takes so long
 )
 
 // service is the life of a node process: an application with a chubby node in it.
 type service struct {
-	node *chubby.Node
-	page string // address of its status page
+	node    *chubby.Node
+	page    string                          // address of its status page
+	session func() (*chubby.Session, error) // opens the session at its first call
 
 	out struct {
 		sync.Mutex
@@ -56,7 +59,7 @@ func runNode(config string, in io.Reader, out io.Writer) error {
 	s.mu.leads, s.mu.locks = make(map[string]*chubby.Leadership), make(map[string]*chubby.Lock)
 	opts, err := chubby.LoadServerConfig(config)
 	if err == nil {
-		opts.SessionLease = sessionLease
+		opts.ReleaseOnCrash = true
 		opts.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		s.node, err = chubby.Open(opts)
 	}
@@ -73,6 +76,7 @@ func runNode(config string, in io.Reader, out io.Writer) error {
 	server := &http.Server{Handler: chubbyhttp.Handler("", s.node), ReadHeaderTimeout: 10 * time.Second}
 
 	ctx, cancel := context.WithCancel(context.Background())
+	s.session = sync.OnceValues(func() (*chubby.Session, error) { return s.openSession(ctx) })
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = server.Serve(pages) }) // until Close
 	lines := bufio.NewScanner(in)
@@ -88,6 +92,22 @@ func runNode(config string, in io.Reader, out io.Writer) error {
 	err = errors.Join(err, lines.Err(), server.Close(), s.node.Close())
 	wg.Wait()
 	return err
+}
+
+// openSession opens a session with the default lease if a crash of this process is covered, and with a short one if not.
+// A service of your own needs no such step: it uses the node's default session.
+func (s *service) openSession(ctx context.Context) (*chubby.Session, error) {
+	if err := s.node.WaitReady(ctx); err != nil {
+		return nil, err
+	}
+	end := time.Now().Add(coverTime)
+	for runtime.GOOS == "linux" && !s.node.CrashStatus().Covered && time.Now().Before(end) && ctx.Err() == nil {
+		time.Sleep(5 * time.Millisecond)
+	}
+	if s.node.CrashStatus().Covered {
+		return s.node.Session(ctx)
+	}
+	return s.node.NewSession(ctx, chubby.SessionOptions{Lease: shortLease})
 }
 
 func (s *service) reply(r reply) {
@@ -109,6 +129,10 @@ func (s *service) serve(ctx context.Context, q request) reply {
 
 // do carries out one request: this is how each use of chubby looks in a program.
 func (s *service) do(ctx context.Context, q request) (r reply, err error) {
+	session, err := s.session()
+	if err != nil {
+		return r, err
+	}
 	switch q.Do {
 	case doReady:
 		err = s.node.WaitReady(ctx)
@@ -117,7 +141,7 @@ func (s *service) do(ctx context.Context, q request) (r reply, err error) {
 
 	case doCampaign:
 		var l *chubby.Leadership
-		if l, err = s.node.Campaign(ctx, q.Path, []byte(q.Value)); err == nil {
+		if l, err = session.Campaign(ctx, q.Path, []byte(q.Value)); err == nil {
 			r.Sequencer = l.Sequencer()
 			s.mu.Lock()
 			s.mu.leads[q.Path] = l
@@ -138,7 +162,7 @@ func (s *service) do(ctx context.Context, q request) (r reply, err error) {
 
 	case doLock:
 		var l *chubby.Lock
-		if l, err = s.node.Lock(ctx, q.Path); err == nil {
+		if l, err = session.Lock(ctx, q.Path); err == nil {
 			r.Sequencer = l.Sequencer()
 			s.mu.Lock()
 			s.mu.locks[q.Path] = l
@@ -155,7 +179,7 @@ func (s *service) do(ctx context.Context, q request) (r reply, err error) {
 		err = l.Unlock(ctx)
 
 	case doRegister:
-		_, err = s.node.Create(ctx, q.Path, []byte(q.Value), chubby.CreateOptions{Ephemeral: true})
+		_, err = session.Create(ctx, q.Path, []byte(q.Value), chubby.CreateOptions{Ephemeral: true})
 	case doList:
 		var list []chubby.Entry
 		list, err = s.node.List(ctx, q.Path)

@@ -132,12 +132,20 @@ func (s *show) elect(ctx context.Context) error {
 		return err
 	}
 
+	before, err := first.who.call(ctx, request{Do: doReady})
+	if err != nil {
+		return err
+	}
 	died := time.Now()
 	if err := first.who.kill(); err != nil {
 		return err
 	}
 	s.killed = first.who
-	s.say("%s is killed (kill -9); the others wait until its lease of %.0f s has ended", first.who.name, sessionLease.Seconds())
+	if crash := before.Status.Crash; crash.Covered {
+		s.say("%s is killed (kill -9); its kernel tells the others, so nobody waits for its lease of 12 s", first.who.name)
+	} else {
+		s.say("%s is killed (kill -9); the others wait for its lease of %.0f s (%s)", first.who.name, shortLease.Seconds(), crash.Trouble)
+	}
 	second, err := s.winner(ctx)
 	if err != nil {
 		return err
@@ -146,7 +154,7 @@ func (s *show) elect(ctx context.Context) error {
 		return fmt.Errorf("the new leader's sequencer %v is not larger than %v", second.sequencer, first.sequencer)
 	}
 	s.primary, s.sequence = second.who, second.sequencer
-	s.say("%s is elected leader %.1f s later, with the larger fencing token %d", second.who.name, time.Since(died).Seconds(), second.sequencer.Generation)
+	s.say("%s is elected leader %.2f s later, with the larger fencing token %d", second.who.name, time.Since(died).Seconds(), second.sequencer.Generation)
 	for _, p := range s.cast {
 		if p != s.primary && p != s.killed {
 			s.other = p
