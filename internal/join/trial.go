@@ -52,13 +52,13 @@ func (t *trial) end() {
 	t.mu.ended = true
 }
 
-// skipIfFirstStart ends the trial of a process that began together with its cell: there are no older
-// replicas that the trial could protect. Epochs are milliseconds by the time of day. A cell that
+// skipIfFirstStart ends the trial of a process that began before its cell was founded: there are no
+// older replicas that the trial could protect. Epochs are milliseconds by the time of day. A cell that
 // seems to be from the future shows only that a clock is wrong.
 func (t *trial) skipIfFirstStart(cellEpoch, nowEpoch uint64) {
 	cellAge := int64(nowEpoch - cellEpoch)
 	slack := (t.length / 5).Milliseconds()
-	if -slack <= cellAge && cellAge <= time.Since(t.began).Milliseconds()+slack {
+	if -slack <= cellAge && cellAge <= time.Since(t.began).Milliseconds() {
 		t.end()
 	}
 }
