@@ -35,22 +35,27 @@ func nightly(ctx context.Context, node *chubby.Node, report func(context.Context
 	if err != nil {
 		return err
 	}
-	_, err = jobs.Run(ctx, "report", report) // unless another machine runs it, or has run it
+	_, err = jobs.Run(ctx, "report", report)
 	return err
 }
 
-func migrate(ctx context.Context, node *chubby.Node, version string, change func(context.Context) error) error {
+func migrate(ctx context.Context, node *chubby.Node, version int, change func(context.Context) error) error {
 	return node.WithLock(ctx, "/schema", func(ctx context.Context, l *chubby.Lock) error {
-		now, err := node.Get(ctx, "/schema")
-		if err == nil && string(now.Data) == version {
-			return nil // another process was first
-		} else if err != nil && !errors.Is(err, chubby.ErrNotFound) {
+		has := 0
+		file, err := node.Get(ctx, "/schema")
+		if err == nil {
+			_, err = fmt.Sscan(string(file.Data), &has)
+		}
+		if err != nil && !errors.Is(err, chubby.ErrNotFound) {
 			return err
+		}
+		if has >= version {
+			return nil // an old release never migrates back
 		}
 		if err := change(ctx); err != nil {
 			return err
 		}
-		_, err = node.Set(ctx, "/schema", []byte(version), chubby.IfHolds(l.Sequencer()))
+		_, err = node.Set(ctx, "/schema", fmt.Append(nil, version), chubby.IfHolds(l.Sequencer()))
 		return err
 	})
 }
@@ -66,16 +71,50 @@ func whoPolls(ctx context.Context, node *chubby.Node) (host string, err error) {
 	return string(leader.Value), err
 }
 
+func serveOrders(ctx context.Context, node *chubby.Node, l net.Listener, next http.Handler) error {
+	orders := chubbyhttp.ToLeader(node.Client, "/orders/leader", next)
+	server := &http.Server{Handler: orders}
+	ctx, stop := context.WithCancelCause(ctx)
+	go func() { stop(server.Serve(l)) }()
+	err := node.RunLeader(ctx, "/orders/leader", []byte(l.Addr().String()), orders.Lead)
+	return errors.Join(err, server.Shutdown(context.Background()))
+}
+
+func tidy(ctx context.Context, node *chubby.Node, sweep func(context.Context) error) error {
+	l, err := node.TryLock(ctx, "/tidy")
+	if errors.Is(err, chubby.ErrLockHeld) {
+		return nil // another process does it
+	} else if err != nil {
+		return err
+	}
+	defer l.Unlock(ctx)
+	ctx, stop := context.WithCancel(ctx)
+	context.AfterFunc(l.Context(), stop) // ctx now also ends with the lock
+	return sweep(ctx)
+}
+
+func once(ctx context.Context, node *chubby.Node, payment string, pay func(context.Context) error) error {
+	_, err := node.Create(ctx, "/payments/"+payment, nil, chubby.CreateOptions{TTL: 30 * 24 * time.Hour})
+	if errors.Is(err, chubby.ErrExists) {
+		return nil // started before
+	} else if err != nil {
+		return err
+	}
+	return pay(ctx)
+}
+
 func importFile(ctx context.Context, node *chubby.Node, load func(context.Context) error) error {
 	seats, err := recipes.NewSemaphore(node.Client, "/import/seats", 3)
 	if err != nil {
 		return err
 	}
-	seat, err := seats.Acquire(ctx) // waits while three imports run, on all machines together
+	seat, err := seats.Acquire(ctx)
 	if err != nil {
 		return err
 	}
 	defer seat.Release(ctx)
+	ctx, stop := context.WithCancel(ctx)
+	context.AfterFunc(seat.Context(), stop) // ctx now also ends with the seat
 	return load(ctx)
 }
 
@@ -85,7 +124,7 @@ func tenants(ctx context.Context, node *chubby.Node, host string, serve func(ctx
 		return err
 	}
 	return shards.Run(ctx, recipes.Instance{ID: host}, func(ctx context.Context, tenant string, _ chubby.Sequencer) error {
-		return serve(ctx, tenant) // each tenant on one machine; ctx ends when it moves
+		return serve(ctx, tenant) // ctx ends before the tenant moves
 	})
 }
 
@@ -94,17 +133,16 @@ func configure(ctx context.Context, node *chubby.Node, apply func(text []byte)) 
 		if err != nil {
 			return err
 		}
-		if file.Data == nil {
-			continue // there is no file, or it was deleted
+		if file.Data != nil { // nil: there is no file
+			apply(file.Data)
 		}
-		apply(file.Data) // the file as it is now, and then again after each change
 	}
 	return nil
 }
 
 func whilePaused(ctx context.Context, node *chubby.Node) error {
 	for file, err := range node.Observe(ctx, "/paused") {
-		if err != nil || file.Data == nil { // Data is nil if there is no file, and empty if the file is empty
+		if err != nil || file.Data == nil {
 			return err
 		}
 	}
@@ -128,9 +166,41 @@ func backends(ctx context.Context, node *chubby.Node, use func([]recipes.Member)
 		if err != nil {
 			return err
 		}
-		use(members) // Metadata has the address of each instance
+		use(members) // Metadata has the address
 	}
 	return nil
+}
+
+func online(ctx context.Context, node *chubby.Node, user string) (*chubby.Session, error) {
+	s, err := node.NewSession(ctx, chubby.SessionOptions{Name: user})
+	if err != nil {
+		return nil, err
+	}
+	_, err = s.Create(ctx, "/online/"+user, nil, chubby.CreateOptions{Ephemeral: true})
+	if err != nil {
+		return nil, errors.Join(err, s.Close(ctx))
+	}
+	return s, nil
+}
+
+func startTogether(ctx context.Context, node *chubby.Node, work func(context.Context) error) error {
+	players, err := recipes.NewDoubleBarrier(node.Client, "/loadtest", 5)
+	if err != nil {
+		return err
+	}
+	party, err := players.Enter(ctx) // waits for all five
+	if err != nil {
+		return err
+	}
+	return errors.Join(work(ctx), party.Leave(ctx)) // waits until all are done
+}
+
+func allImported(ctx context.Context, node *chubby.Node) error {
+	parts, err := recipes.NewCountDownLatch(node.Client, "/import/done", 12)
+	if err != nil {
+		return err
+	}
+	return parts.Wait(ctx) // the workers call parts.CountDown(ctx, "part-7")
 }
 
 func orderIDs(ctx context.Context, node *chubby.Node) (first, last int64, err error) {
@@ -138,7 +208,7 @@ func orderIDs(ctx context.Context, node *chubby.Node) (first, last int64, err er
 	if err != nil {
 		return 0, 0, err
 	}
-	last, err = ids.Add(ctx, 1000) // a thousand IDs with one write; a crash leaves a gap, but never a duplicate
+	last, err = ids.Add(ctx, 1000)
 	return last - 999, last, err
 }
 
@@ -150,58 +220,8 @@ func reserve(ctx context.Context, node *chubby.Node, tickets int64) error {
 	return err
 }
 
-func once(ctx context.Context, node *chubby.Node, payment string, pay func(context.Context) error) error {
-	_, err := node.Create(ctx, "/payments/"+payment, nil, chubby.CreateOptions{TTL: 30 * 24 * time.Hour})
-	if errors.Is(err, chubby.ErrExists) {
-		return nil // a process has started it before
-	} else if err != nil {
-		return err
-	}
-	return pay(ctx) // at most once: after a crash, a person has to check whether it was done
-}
-
-func startTogether(ctx context.Context, node *chubby.Node, work func(context.Context) error) error {
-	players, err := recipes.NewDoubleBarrier(node.Client, "/loadtest", 5)
-	if err != nil {
-		return err
-	}
-	party, err := players.Enter(ctx) // waits until all five are there
-	if err != nil {
-		return err
-	}
-	return errors.Join(work(ctx), party.Leave(ctx)) // waits until all five are done
-}
-
-func allImported(ctx context.Context, node *chubby.Node) error {
-	parts, err := recipes.NewCountDownLatch(node.Client, "/import/done", 12)
-	if err != nil {
-		return err
-	}
-	return parts.Wait(ctx) // the workers call parts.CountDown(ctx, "part-7")
-}
-
-func serveOrders(ctx context.Context, node *chubby.Node, l net.Listener, next http.Handler) error {
-	orders := chubbyhttp.ToLeader(node.Client, "/orders/leader", next)
-	server := &http.Server{Handler: orders}
-	ctx, stop := context.WithCancelCause(ctx)
-	go func() { stop(server.Serve(l)) }() // if the server fails, another replica can lead
-	err := node.RunLeader(ctx, "/orders/leader", []byte(l.Addr().String()), orders.Lead)
-	return errors.Join(err, server.Shutdown(context.Background()))
-}
-
-func tidy(ctx context.Context, node *chubby.Node, sweep func(context.Context) error) error {
-	l, err := node.TryLock(ctx, "/tidy")
-	if errors.Is(err, chubby.ErrLockHeld) {
-		return nil // another process does it
-	} else if err != nil {
-		return err
-	}
-	defer l.Unlock(ctx)
-	return sweep(l.Context())
-}
-
 func swap(ctx context.Context, node *chubby.Node, blue, green []byte) error {
-	done, err := node.Txn(ctx, chubby.Txn{ // both files change, or none, and nobody sees only one change
+	done, err := node.Txn(ctx, chubby.Txn{
 		If:   []chubby.Cond{chubby.At("/route/live", chubby.IfValue(blue))},
 		Then: []chubby.Op{chubby.OpSet("/route/live", green), chubby.OpSet("/route/spare", blue)},
 	})
@@ -212,44 +232,37 @@ func swap(ctx context.Context, node *chubby.Node, blue, green []byte) error {
 }
 
 func transfer(ctx context.Context, node *chubby.Node, from, to string, move func(context.Context) error) error {
-	first, second := min(from, to), max(from, to) // all processes lock in the same order, so no two wait for each other
+	if from == to {
+		return errors.New("same account") // the second lock would wait for the first
+	}
+	first, second := min(from, to), max(from, to) // one order for all: no deadlock
 	return node.WithLock(ctx, "/accounts/"+first, func(ctx context.Context, _ *chubby.Lock) error {
 		return node.WithLock(ctx, "/accounts/"+second, func(ctx context.Context, _ *chubby.Lock) error { return move(ctx) })
 	})
 }
 
 func publish(ctx context.Context, node *chubby.Node, l *chubby.Leadership, put func(ctx context.Context, key string) error) error {
-	key := fmt.Sprintf("reports/%d-%d", l.Sequencer().Epoch, l.Sequencer().Generation) // no other leader ever uses this key
-	if err := put(ctx, key); err != nil {                                              // for example to S3, which knows nothing about locks
+	key := fmt.Sprintf("reports/%d-%d", l.Sequencer().Epoch, l.Sequencer().Generation)
+	if err := put(ctx, key); err != nil {
 		return err
 	}
-	_, err := node.Set(ctx, "/reports/current", []byte(key), chubby.IfHolds(l.Sequencer())) // refused if another leader has taken over
+	_, err := node.Set(ctx, "/reports/current", []byte(key), chubby.IfHolds(l.Sequencer()))
 	return err
 }
 
 func guarded(guard *fence.Guard, header string) error {
-	s, err := fence.Parse(header) // the holder sends l.Sequencer().String() with each request
+	s, err := fence.Parse(header) // from l.Sequencer().String()
 	if err != nil {
 		return err
 	}
-	return guard.Check(s) // ErrStale if the server has seen a newer holder, ErrWrongLock if this is another lock
+	return guard.Check(s) // ErrStale after a newer holder
 }
 
-func charge(ctx context.Context, db *sql.DB, l *chubby.Leadership) error {
-	guard := sqlfence.New("orders", "/poller") // the cell and the path of the lock
+func charge(ctx context.Context, db *sql.DB, guard *sqlfence.Guard, l *chubby.Leadership) error {
 	return guard.Do(ctx, db, l.Sequencer(), func(tx *sql.Tx) error {
 		_, err := tx.ExecContext(ctx, "UPDATE account SET balance = balance - 10")
 		return err
 	})
-}
-
-func online(ctx context.Context, node *chubby.Node, user string) (*chubby.Session, error) {
-	s, err := node.NewSession(ctx, chubby.SessionOptions{Name: user})
-	if err != nil {
-		return nil, err
-	}
-	_, err = s.Create(ctx, "/online/"+user, nil, chubby.CreateOptions{Ephemeral: true}) // deleted when the session ends
-	return s, err
 }
 
 // What stands above is the code of docs/recipes.md.
@@ -308,7 +321,7 @@ func TestWishesForOneProcess(t *testing.T) {
 		must(t, nightly(ctx, node, c.call))
 	}
 	c.want(t, 1)
-	for _, version := range []string{"1", "1", "2"} {
+	for _, version := range []int{1, 1, 2, 1, 2} { // the old release starts again in between
 		must(t, migrate(ctx, node, version, c.call))
 	}
 	c.want(t, 2)
@@ -330,6 +343,9 @@ func TestWishesForOneProcess(t *testing.T) {
 	}
 	c.want(t, 1)
 	must(t, transfer(ctx, node, "b", "a", c.call))
+	if err := transfer(ctx, node, "a", "a", c.call); err == nil || ctx.Err() != nil {
+		t.Errorf("a transfer to the same account: %v", err)
+	}
 	c.want(t, 1)
 }
 
@@ -465,6 +481,10 @@ func TestWishesForWatchers(t *testing.T) {
 	all.Wait()
 	s, err := online(ctx, node, "ann")
 	must(t, err)
+	sessions := node.Status().Sessions
+	if again, err := online(ctx, node, "ann"); again != nil || !errors.Is(err, chubby.ErrExists) || node.Status().Sessions != sessions {
+		t.Errorf("online twice: %v, and %d sessions after %d", err, node.Status().Sessions, sessions)
+	}
 	must(t, s.Close(ctx))
 	_, err = node.Stat(ctx, "/online/ann")
 	wantErr(t, err, chubby.ErrNotFound)
@@ -498,7 +518,7 @@ func TestWishesForNumbersAndProofs(t *testing.T) {
 	must(t, err)
 	must(t, publish(ctx, node, old, func(context.Context, string) error { return nil }))
 	must(t, guarded(guard, old.Sequencer().String()))
-	must(t, charge(ctx, db, old))
+	must(t, charge(ctx, db, sqlfence.New(node.Cell(), "/poller"), old))
 	if book.done != "fence, charge, commit" {
 		t.Errorf("the database did %q", book.done)
 	}
@@ -518,8 +538,11 @@ func TestWishesForNumbersAndProofs(t *testing.T) {
 	must(t, publish(ctx, node, now, func(context.Context, string) error { return nil }))
 }
 
-// ledger stands for a database that accepts everything, and has a row for the lock. What databases refuse is tested in examples/sql.
-type ledger struct{ done string }
+// ledger stands for a database with a row for the lock. Real databases are tested in examples/sql.
+type ledger struct {
+	done   string
+	newest fence.Sequencer
+}
 
 func (l *ledger) Connect(context.Context) (driver.Conn, error) { return l, nil }
 func (l *ledger) Driver() driver.Driver                        { return nil }
@@ -535,7 +558,14 @@ func (l *ledger) Commit() error {
 
 func (l *ledger) ExecContext(_ context.Context, query string, _ []driver.NamedValue) (driver.Result, error) {
 	if strings.Contains(query, "chubby_fence") {
-		l.done += "fence, "
+		var s fence.Sequencer
+		if _, err := fmt.Sscanf(query, "UPDATE chubby_fence SET epoch = %d, generation = %d", &s.Epoch, &s.Generation); err != nil {
+			return nil, err
+		}
+		if s.Compare(l.newest) < 0 {
+			return driver.RowsAffected(0), nil
+		}
+		l.done, l.newest = l.done+"fence, ", s
 	} else {
 		l.done += "charge, "
 	}
@@ -543,11 +573,14 @@ func (l *ledger) ExecContext(_ context.Context, query string, _ []driver.NamedVa
 }
 
 func (l *ledger) QueryContext(context.Context, string, []driver.NamedValue) (driver.Rows, error) {
-	return new(fenceRow), nil
+	return &fenceRow{newest: l.newest}, nil
 }
 
-// fenceRow is the row of a lock that nobody has held yet.
-type fenceRow struct{ read bool }
+// fenceRow is the row of the lock.
+type fenceRow struct {
+	newest fence.Sequencer
+	read   bool
+}
 
 func (*fenceRow) Columns() []string { return []string{"epoch", "generation"} }
 func (*fenceRow) Close() error      { return nil }
@@ -557,6 +590,6 @@ func (r *fenceRow) Next(row []driver.Value) error {
 		return io.EOF
 	}
 	r.read = true
-	row[0], row[1] = int64(0), int64(0)
+	row[0], row[1] = int64(r.newest.Epoch), int64(r.newest.Generation)
 	return nil
 }

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -102,6 +104,7 @@ func TestFenced(t *testing.T) {
 		t.Run(name+"/first", func(t *testing.T) { firsts(t, d) })
 		t.Run(name+"/open", func(t *testing.T) { openTransactions(t, d) })
 		t.Run(name+"/names", func(t *testing.T) { names(t, d) })
+		t.Run(name+"/languages", func(t *testing.T) { otherLanguage(t, d) })
 	}
 }
 
@@ -203,5 +206,37 @@ func names(t *testing.T, d *database) {
 			}
 			s.Generation /= 2
 		}
+	}
+}
+
+// A holder that uses the SQL of docs/recipes.md and one that uses sqlfence refuse each other.
+func otherLanguage(t *testing.T, d *database) {
+	page, err := os.ReadFile("../../docs/recipes.md")
+	blocks := regexp.MustCompile("(?s)```sql\n(.*?)```").FindAllStringSubmatch(string(page), -1)
+	if err != nil || len(blocks) != 2 {
+		t.Fatalf("%d blocks of SQL in the page, %v", len(blocks), err)
+	}
+	db := d.open(t)
+	changes := func(statement string, generation int) bool {
+		r, err := db.Exec(strings.NewReplacer(":epoch", "1", ":generation", fmt.Sprint(generation)).Replace(statement))
+		if err != nil {
+			t.Fatal(err)
+		}
+		n, err := r.RowsAffected()
+		return err == nil && n == 1
+	}
+	inGo := func(generation uint64) error {
+		s := fence.Sequencer{Cell: "local", Path: "/poller", Mode: fence.Exclusive, Epoch: 1, Generation: generation}
+		return sqlfence.New("local", "/poller").Do(t.Context(), db, s, func(*sql.Tx) error { return nil })
+	}
+	insert, update := blocks[0][1], blocks[1][1]
+	if !changes(insert, 0) || !changes(update, 5) || !changes(update, 5) {
+		t.Error("the first holder is refused")
+	}
+	if err := inGo(4); !errors.Is(err, fence.ErrStale) {
+		t.Errorf("an older holder in Go: %v", err)
+	}
+	if err := inGo(6); err != nil || changes(update, 5) {
+		t.Errorf("a newer holder in Go got %v, or the older one still passes", err)
 	}
 }

@@ -1,0 +1,492 @@
+package recipes_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/fence"
+	"github.com/chubbygo/chubby/fence/sqlfence"
+	"github.com/chubbygo/chubby/recipes"
+)
+
+// The tests of this file hold each function of docs/recipes.md to its promise while something fails.
+
+type work = func(context.Context) error
+
+func doNothing(context.Context) error { return nil }
+
+// mishap is something that happens to a cell of three, and to the process of node 0.
+type mishap struct {
+	name    string
+	options []func(*chubby.Options)
+	strike  func(*chubbytest.Cell)
+	forgets bool // the cell begins again, empty
+}
+
+var mishaps = []mishap{
+	{name: "cut off", strike: func(cell *chubbytest.Cell) { cell.Partition([]int{0}) }},
+	{name: "power cut", strike: func(cell *chubbytest.Cell) { restartAll(cell, cell.Crash) }},
+	{
+		name:    "restart without disks",
+		options: []func(*chubby.Options){func(o *chubby.Options) { o.Expect = 3 }},
+		strike:  func(cell *chubbytest.Cell) { restartAll(cell, cell.Stop) },
+		forgets: true,
+	},
+}
+
+func restartAll(cell *chubbytest.Cell, stop func(int)) {
+	for i := range 3 {
+		stop(i)
+	}
+	time.Sleep(time.Second) // a new cell takes its epoch from the clock
+	for i := range 3 {
+		cell.Restart(i)
+	}
+}
+
+// scene is a cell, and the processes of one test in it.
+type scene struct {
+	*chubbytest.Cell
+	mishap
+	ctx       context.Context // ends after ten minutes, or with the test
+	processes sync.WaitGroup
+}
+
+// withMishaps runs f once for each mishap. f calls s.strike when the moment has come.
+func withMishaps(t *testing.T, f func(t *testing.T, s *scene)) {
+	for _, m := range mishaps {
+		t.Run(m.name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
+				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+				s := &scene{Cell: cell, mishap: m, ctx: ctx}
+				defer s.processes.Wait()
+				defer cancel()
+				defer cell.Heal()
+				cell.Leader()
+				f(t, s)
+			}, m.options...)
+		})
+	}
+}
+
+// wantMark checks what the page says about the disks of the recipe with the given function.
+func wantMark(t *testing.T, function string, needsDisks bool) {
+	t.Helper()
+	page, err := os.ReadFile("../docs/recipes.md")
+	must(t, err)
+	_, section, _ := strings.Cut(string(page), "\nfunc "+function+"(")
+	section, _, _ = strings.Cut(section, "\n#")
+	if strings.Contains(section, "**Needs disks.**") != needsDisks || strings.Contains(section, "No disks needed.") == needsDisks {
+		t.Errorf("the page must say that %s needs disks: %v", function, needsDisks)
+	}
+}
+
+// exclusiveRecipes call their work in at most so many places at once.
+var exclusiveRecipes = []struct {
+	name   string
+	places int
+	run    func(context.Context, *chubby.Node, work) error
+}{
+	{"migrate", 1, func(ctx context.Context, n *chubby.Node, w work) error { return migrate(ctx, n, 1, w) }},
+	{"poller", 1, func(ctx context.Context, n *chubby.Node, w work) error { return poller(ctx, n, n.Status().ID, w) }},
+	{"tidy", 1, tidy},
+	{"importFile", 3, importFile},
+	{"transfer", 1, func(ctx context.Context, n *chubby.Node, w work) error { return transfer(ctx, n, "a", "b", w) }},
+	{"tenants", 1, func(ctx context.Context, n *chubby.Node, w work) error {
+		return tenants(ctx, n, n.Status().ID, func(ctx context.Context, tenant string) error {
+			if tenant == "acme" {
+				return w(ctx)
+			}
+			<-ctx.Done()
+			return nil
+		})
+	}},
+}
+
+// The holders on node 0 have been told to stop when the next one begins. That one stops when the
+// context of its program ends.
+func TestPromiseOfExclusion(t *testing.T) {
+	for _, r := range exclusiveRecipes {
+		t.Run(r.name, func(t *testing.T) {
+			if r.name != "migrate" { // which also remembers
+				wantMark(t, r.name, false)
+			}
+			withMishaps(t, func(t *testing.T, s *scene) {
+				begun := make(chan context.Context, 2*r.places)
+				hold := func(ctx context.Context) error {
+					begun <- ctx
+					<-ctx.Done()
+					return ctx.Err()
+				}
+				var holders []context.Context
+				first := s.Node(0)
+				for range r.places {
+					s.processes.Go(func() { _ = r.run(s.ctx, first, hold) })
+					holders = append(holders, <-begun)
+				}
+				s.strike(s.Cell)
+
+				program, terminate := context.WithCancel(s.ctx)
+				defer terminate()
+				second := s.Node(1)
+				s.processes.Go(func() {
+					for program.Err() == nil {
+						_ = r.run(program, second, hold) // tidy returns at once while the lock is held
+						time.Sleep(500 * time.Millisecond)
+					}
+				})
+				select {
+				case next := <-begun:
+					for _, old := range holders {
+						if old.Err() == nil {
+							t.Error("the next holder has begun, and an old one was not told to stop")
+						}
+					}
+					terminate()
+					synctest.Wait()
+					if next.Err() == nil {
+						t.Error("the work does not end with its program")
+					}
+				case <-s.ctx.Done():
+					t.Error("nobody has taken over")
+				}
+			})
+		})
+	}
+}
+
+// runsAgain reports whether a recipe calls its work.
+func runsAgain(t *testing.T, run func(work) error) bool {
+	t.Helper()
+	var c calls
+	must(t, run(c.call))
+	return c.Load() > 0
+}
+
+func setFile(t *testing.T, ctx context.Context, n *chubby.Node, path, text string) {
+	t.Helper()
+	_, err := n.Set(ctx, path, []byte(text))
+	must(t, err)
+}
+
+// rememberingRecipes are those that need disks. first acts once. remembers acts again, and reports
+// whether the result is right in view of first.
+var rememberingRecipes = []struct {
+	name      string
+	first     func(t *testing.T, ctx context.Context, n *chubby.Node)
+	remembers func(t *testing.T, ctx context.Context, n *chubby.Node) bool
+}{
+	{
+		"nightly",
+		func(t *testing.T, ctx context.Context, n *chubby.Node) { must(t, nightly(ctx, n, doNothing)) },
+		func(t *testing.T, ctx context.Context, n *chubby.Node) bool {
+			return !runsAgain(t, func(w work) error { return nightly(ctx, n, w) })
+		},
+	}, {
+		"migrate",
+		func(t *testing.T, ctx context.Context, n *chubby.Node) { must(t, migrate(ctx, n, 10, doNothing)) },
+		func(t *testing.T, ctx context.Context, n *chubby.Node) bool {
+			return !runsAgain(t, func(w work) error { return migrate(ctx, n, 9, w) })
+		},
+	}, {
+		"once",
+		func(t *testing.T, ctx context.Context, n *chubby.Node) { must(t, once(ctx, n, "4711", doNothing)) },
+		func(t *testing.T, ctx context.Context, n *chubby.Node) bool {
+			return !runsAgain(t, func(w work) error { return once(ctx, n, "4711", w) })
+		},
+	}, {
+		"configure",
+		func(t *testing.T, ctx context.Context, n *chubby.Node) { setFile(t, ctx, n, "/config/limits", "7") },
+		func(t *testing.T, _ context.Context, n *chubby.Node) (applied bool) {
+			_ = configure(within(t, 10*time.Second), n, func(text []byte) { applied = string(text) == "7" })
+			return applied
+		},
+	}, {
+		"whilePaused",
+		func(t *testing.T, ctx context.Context, n *chubby.Node) { setFile(t, ctx, n, "/paused", "") },
+		func(t *testing.T, _ context.Context, n *chubby.Node) bool {
+			return errors.Is(whilePaused(within(t, 10*time.Second), n), context.DeadlineExceeded)
+		},
+	}, {
+		"allImported",
+		func(t *testing.T, ctx context.Context, n *chubby.Node) {
+			parts, err := recipes.NewCountDownLatch(n.Client, "/import/done", 12)
+			must(t, err)
+			for i := range 12 {
+				must(t, parts.CountDown(ctx, fmt.Sprint("part-", i)))
+			}
+		},
+		func(t *testing.T, _ context.Context, n *chubby.Node) bool {
+			return allImported(within(t, 10*time.Second), n) == nil
+		},
+	}, {
+		"orderIDs",
+		func(t *testing.T, ctx context.Context, n *chubby.Node) {
+			_, _, err := orderIDs(ctx, n)
+			must(t, err)
+		},
+		func(t *testing.T, ctx context.Context, n *chubby.Node) bool {
+			first, _, err := orderIDs(ctx, n)
+			must(t, err)
+			return first > 1000
+		},
+	}, {
+		"reserve",
+		func(t *testing.T, ctx context.Context, n *chubby.Node) {
+			setFile(t, ctx, n, "/concert/tickets", "3")
+			must(t, reserve(ctx, n, 2))
+		},
+		func(_ *testing.T, ctx context.Context, n *chubby.Node) bool {
+			return reserve(ctx, n, 2) != nil && reserve(ctx, n, 1) == nil
+		},
+	}, {
+		"swap",
+		func(t *testing.T, ctx context.Context, n *chubby.Node) {
+			setFile(t, ctx, n, "/route/live", "blue")
+			must(t, swap(ctx, n, []byte("blue"), []byte("green")))
+		},
+		func(_ *testing.T, ctx context.Context, n *chubby.Node) bool {
+			spare, _ := n.Get(ctx, "/route/spare")
+			return string(spare.Data) == "blue" && swap(ctx, n, []byte("green"), []byte("blue")) == nil
+		},
+	}, {
+		"publish",
+		func(t *testing.T, ctx context.Context, n *chubby.Node) {
+			l, err := n.Campaign(ctx, "/poller", nil)
+			must(t, err)
+			must(t, publish(ctx, n, l, func(context.Context, string) error { return nil }))
+		},
+		func(_ *testing.T, ctx context.Context, n *chubby.Node) bool {
+			key, _ := n.Get(ctx, "/reports/current")
+			return strings.HasPrefix(string(key.Data), "reports/")
+		},
+	},
+}
+
+// A recipe that remembers does so in a cell with disks. Without disks it forgets, and the page says so.
+func TestPromiseOfMemory(t *testing.T) {
+	for _, r := range rememberingRecipes {
+		t.Run(r.name, func(t *testing.T) {
+			wantMark(t, r.name, true)
+			withMishaps(t, func(t *testing.T, s *scene) {
+				r.first(t, s.ctx, s.Node(0))
+				s.strike(s.Cell)
+				setFile(t, s.ctx, s.Node(1), "/awake", "") // returns when the cell works again
+				if got := r.remembers(t, s.ctx, s.Node(1)); got == s.forgets {
+					t.Errorf("remembers: %v", got)
+				}
+			})
+		})
+	}
+}
+
+// The mishap comes in the middle of work that is to be done once. No other process begins it again.
+func TestPromiseOfOnceDuringTheWork(t *testing.T) {
+	for name, run := range map[string]func(context.Context, *chubby.Node, work) error{
+		"nightly": nightly,
+		"once":    func(ctx context.Context, n *chubby.Node, w work) error { return once(ctx, n, "4711", w) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withMishaps(t, func(t *testing.T, s *scene) {
+				begun, first := make(chan struct{}), s.Node(0)
+				s.processes.Go(func() {
+					_ = run(s.ctx, first, func(ctx context.Context) error {
+						close(begun)
+						<-ctx.Done()
+						return ctx.Err()
+					})
+				})
+				<-begun
+				s.strike(s.Cell)
+				_, err := s.Node(1).Lock(s.ctx, "/jobs/report") // returns when the first run has lost its lock
+				must(t, err)
+				session, err := s.Node(1).Session(s.ctx)
+				must(t, err)
+				must(t, session.Close(s.ctx))
+				if again := runsAgain(t, func(w work) error { return run(s.ctx, s.Node(2), w) }); again != s.forgets {
+					t.Errorf("done again: %v", again)
+				}
+			})
+		})
+	}
+}
+
+// After the mishap another process leads. It is named, and what the old leader sends late is refused.
+func TestPromiseOfFencing(t *testing.T) {
+	wantMark(t, "guarded", false)
+	wantMark(t, "charge", false)
+	withMishaps(t, func(t *testing.T, s *scene) {
+		db := sql.OpenDB(new(ledger))
+		defer db.Close()
+		guard, rows := fence.New(s.Node(0).Cell(), "/poller"), sqlfence.New(s.Node(0).Cell(), "/poller")
+		send := func(l *chubby.Leadership) []error {
+			return []error{
+				guarded(guard, l.Sequencer().String()),
+				charge(s.ctx, db, rows, l),
+				publish(s.ctx, s.Node(2), l, func(context.Context, string) error { return nil }),
+			}
+		}
+		old, err := s.Node(0).Campaign(s.ctx, "/poller", []byte("old"))
+		must(t, err)
+		must(t, errors.Join(send(old)...))
+		s.strike(s.Cell)
+		next, err := s.Node(1).Campaign(s.ctx, "/poller", []byte("next"))
+		must(t, err)
+		must(t, errors.Join(send(next)...))
+		for i, err := range send(old) {
+			if !errors.Is(err, fence.ErrStale) {
+				t.Errorf("late request %d: %v", i, err)
+			}
+		}
+		if host, err := whoPolls(s.ctx, s.Node(2)); host != "next" {
+			t.Errorf("%q polls: %v", host, err)
+		}
+	})
+}
+
+// A lost process leaves the lists of instances and of users, and is in them again when it is back.
+func TestPromiseOfPresence(t *testing.T) {
+	wantMark(t, "announce", false)
+	wantMark(t, "online", false)
+	withMishaps(t, func(t *testing.T, s *scene) {
+		await := func(instances int) {
+			t.Helper()
+			ctx, seen := context.WithCancel(s.ctx)
+			defer seen()
+			wantErr(t, backends(ctx, s.Node(1), func(members []recipes.Member) {
+				if len(members) == instances {
+					seen()
+				}
+			}), context.Canceled)
+		}
+		first := s.Node(0)
+		s.processes.Go(func() { _ = announce(s.ctx, first, "web-0", "n0:80") })
+		ann, err := online(s.ctx, first, "ann")
+		must(t, err)
+		await(1)
+		s.strike(s.Cell)
+		await(0)
+		for file, err := range s.Node(1).Observe(s.ctx, "/online/ann") {
+			must(t, err)
+			if file.Data == nil {
+				break
+			}
+		}
+		if ann.Context().Err() == nil {
+			t.Error("the user is offline, and the session's context has not ended")
+		}
+		s.Heal()
+		if restarted := s.Node(0); restarted != first {
+			s.processes.Go(func() { _ = announce(s.ctx, restarted, "web-0", "n0:80") })
+		}
+		await(1)
+		_, err = online(s.ctx, s.Node(0), "ann")
+		must(t, err)
+	})
+}
+
+// One of five is lost during its work. Nobody is told that all five have finished.
+func TestPromiseOfStartingTogether(t *testing.T) {
+	wantMark(t, "startTogether", false)
+	withMishaps(t, func(t *testing.T, s *scene) {
+		var working sync.WaitGroup
+		working.Add(5)
+		struck, ended := make(chan struct{}), make(chan error, 5)
+		for _, i := range []int{0, 1, 1, 2, 2} {
+			node := s.Node(i)
+			s.processes.Go(func() {
+				ended <- startTogether(s.ctx, node, func(context.Context) error {
+					working.Done()
+					<-struck
+					return nil
+				})
+			})
+		}
+		working.Wait()
+		s.strike(s.Cell)
+		close(struck)
+		broken := 0
+		for range 5 {
+			err := <-ended
+			if err == nil || s.ctx.Err() != nil {
+				t.Fatalf("a party ended with %v", err)
+			}
+			if errors.Is(err, recipes.ErrBroken) {
+				broken++
+			}
+		}
+		if s.name == "cut off" && broken < 4 {
+			t.Errorf("%d of the four others got ErrBroken", broken)
+		}
+	})
+}
+
+// portless is a listener whose address has no port, so that no replica passes a request to it: the
+// recipe would do that over the real network. Package chubbyhttp tests the passing.
+type portless struct{ net.Listener }
+
+func (l portless) Addr() net.Addr {
+	host, _, _ := net.SplitHostPort(l.Listener.Addr().String())
+	return &net.UnixAddr{Name: host}
+}
+
+// The leader is lost while it serves a request. That request has been told to stop when the next
+// leader serves one.
+func TestPromiseOfOneServer(t *testing.T) {
+	wantMark(t, "serveOrders", false)
+	withMishaps(t, func(t *testing.T, s *scene) {
+		var slow atomic.Pointer[http.Request]
+		begun := make(chan struct{})
+		serve := func(i int) {
+			node, l := s.Node(i), portless{s.Listen(i, 8080)}
+			s.processes.Go(func() {
+				_ = serveOrders(s.ctx, node, l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					if slow.CompareAndSwap(nil, r) {
+						close(begun)
+						<-r.Context().Done()
+					}
+					fmt.Fprintf(w, "n%d, the first request has ended: %v", i, slow.Load().Context().Err() != nil)
+				}))
+			})
+		}
+		post := func(i int) string {
+			client := http.Client{Transport: s.Transport(chubbytest.Outside)}
+			answer, err := client.Post(fmt.Sprintf("http://n%d:8080/", i), "text/plain", nil)
+			if err != nil {
+				return err.Error()
+			}
+			defer answer.Body.Close()
+			text, _ := io.ReadAll(answer.Body)
+			return string(text)
+		}
+		serve(0)
+		s.processes.Go(func() { post(0) })
+		<-begun
+		s.strike(s.Cell)
+		serve(1)
+		for leader, err := range s.Node(1).ObserveLeader(s.ctx, "/orders/leader") {
+			must(t, err)
+			if string(leader.Value) == "n1" {
+				break
+			}
+		}
+		synctest.Wait() // until it serves
+		if got := post(1); got != "n1, the first request has ended: true" {
+			t.Error(got)
+		}
+	})
+}
