@@ -95,6 +95,20 @@ func TestWitnessDropped(t *testing.T) {
 	})
 }
 
+// A third node without the register joins a pair. Status says that it is ready only when the witness has
+// lost its vote, which would be a fourth one that the node cannot get.
+func TestWitnessGoesBeforeThirdNodeIsReady(t *testing.T) {
+	inPair(t, func(t *testing.T, p testPair) {
+		third := p.Node(p.Add(func(o *chubby.Options) { o.Witness = nil }))
+		awaitStatus(t, third, time.Minute, "the third node is ready", func(s chubby.Status) bool {
+			if s.Ready && s.Witness.Votes {
+				t.Fatal("the third node is ready beside a witness that does not help it")
+			}
+			return s.Ready
+		})
+	})
+}
+
 // Two replicas without disks are both restarted, and found a new cell. It takes the register over.
 func TestWitnessAfterDisklessRestart(t *testing.T) {
 	inPair(t, func(t *testing.T, p testPair) {

@@ -41,6 +41,10 @@ var (
 type pairReadiness struct {
 	turn  chan struct{}         // cap 1: held during a check, so that results are stored in order
 	waits atomic.Pointer[error] // why the node is not ready; nil = it is
+
+	// For a node without a register; see formerWitnessWaits.
+	asking      atomic.Bool // a question to the cell leader is under way
+	olderLeader atomic.Bool // the cell leader has a release that never removes a former witness
 }
 
 // connectWitness prepares the node for a cell with a witness. It is called before raft runs.
@@ -90,6 +94,9 @@ func (n *Node) answerWitness(context.Context, transport.PeerInfo, []byte) ([]byt
 // WitnessWaits returns why the witness keeps this node from being ready, or nil. A node that was ready
 // stays so when its register fails. It stops being ready when the other node goes on alone.
 func (n *Node) WitnessWaits() error {
+	if n.opts.Witness == nil {
+		return n.formerWitnessWaits()
+	}
 	why := n.pair.waits.Load()
 	if why == nil {
 		return nil
@@ -98,6 +105,30 @@ func (n *Node) WitnessWaits() error {
 		return nil
 	}
 	return *why
+}
+
+// formerWitnessWaits is WitnessWaits for a node without a register. Beside three nodes the witness is a
+// fourth voter that does not help this node, so no other node may go until the leader has removed it.
+// No watchWitness runs here, so the rare caller that finds such a witness has the leader asked.
+func (n *Node) formerWitnessWaits() error {
+	if n.raft.Load() == nil {
+		return nil
+	}
+	if id, others := witness.In(n.Servers(), n.server); id == "" || len(others) < 2 || !n.votes() {
+		return nil
+	}
+	leader, _ := n.Leader()
+	if leader != "" && leader != n.server && n.pair.asking.CompareAndSwap(false, true) {
+		n.Spawn(func() {
+			defer n.pair.asking.Store(false)
+			_, err := leadership.AskWitnessReport(n.Life(), n.transport, leader, n.CallTimeout()/2)
+			n.pair.olderLeader.Store(errors.Is(err, transport.ErrNoHandler))
+		})
+	}
+	if n.pair.olderLeader.Load() {
+		return nil
+	}
+	return errWitnessStays
 }
 
 // votes reports whether this node is a voter.
