@@ -1,0 +1,21 @@
+package join
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// Only a process that began before its cell was founded has no trial, however young the cell is.
+func TestTrialAfterFounding(t *testing.T) {
+	for cellAge, wantTrial := range map[uint64]bool{0: false, 500: false, 600: true, 2000: true} { // in milliseconds
+		synctest.Test(t, func(t *testing.T) {
+			trial := newTrial(Config{Diskless: true, AutoReplace: 30 * time.Second})
+			time.Sleep(500 * time.Millisecond)
+			trial.skipIfFirstStart(1e6, 1e6+cellAge)
+			if got := trial.left() > 0; got != wantTrial {
+				t.Errorf("a process of 500 ms in a cell of %d ms is on trial: %v, want %v", cellAge, got, wantTrial)
+			}
+		})
+	}
+}
