@@ -109,6 +109,23 @@ func TestWitnessGoesBeforeThirdNodeIsReady(t *testing.T) {
 	})
 }
 
+// A third node gets its vote while the leader is alone with the witness. It is ready only when the leader
+// may go, which the witness, as a fourth voter that names only the leader, would prevent.
+func TestWitnessAloneKeepsThirdNodeUnready(t *testing.T) {
+	inPair(t, func(t *testing.T, p testPair) {
+		for range 4 { // a line that flaps keeps the other node from being a holder for seconds
+			p.Partition([]int{p.other})
+			time.Sleep(time.Second)
+			p.Heal()
+			time.Sleep(2 * time.Second)
+		}
+		third := p.Node(p.Add())
+		awaitReady(t, third)
+		p.Crash(p.Index(p.Leader()))
+		mustSet(t, third, "/a", "1")
+	})
+}
+
 // Two replicas without disks are both restarted, and found a new cell. It takes the register over.
 func TestWitnessAfterDisklessRestart(t *testing.T) {
 	inPair(t, func(t *testing.T, p testPair) {

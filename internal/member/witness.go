@@ -101,7 +101,9 @@ func (n *Node) WitnessWaits() error {
 	if why == nil {
 		return nil
 	}
-	if _, others := witness.In(n.Servers(), n.server); len(others) != 1 || !n.votes() {
+	id, others := witness.In(n.Servers(), n.server)
+	pair, fourth := len(others) == 1, id != "" && len(others) > 1
+	if !pair && !fourth || !n.votes() {
 		return nil
 	}
 	return *why
@@ -247,6 +249,8 @@ func (n *Node) findWitnessObstacle(ctx context.Context, leader raft.ServerID, fr
 		return errWitnessUnsure
 	case fourth && !older && (v == nil || !report.Has(wire.WitnessSet)):
 		return errWitnessStays // a fourth voter helps only nodes that have its register
+	case fourth && report.Has(wire.WitnessAlone):
+		return errNotHolder // without the leader, two nodes of four voters would be left
 	case expected && works:
 		return errWitnessLate
 	case !needed:
