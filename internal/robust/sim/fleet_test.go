@@ -12,15 +12,15 @@ import (
 )
 
 var (
-	fleets    = flag.Int("fleets", 0, "how many cells TestOperators simulates, from -seed on")
-	stepCount = flag.Int("steps", 3, "how many steps the operator of each cell takes in TestOperators")
+	fleets    = flag.Int("fleets", 0, "how many cells TestFleets simulates, from -seed on")
+	stepCount = flag.Int("steps", 3, "how many steps the operator of each cell takes in TestFleets")
 	onlyStep  = flag.String("step", "", "the only step that the operator takes; by default all that fit")
-	onlyShape = flag.String("shape", "", "the kind of each cell in TestOperators; by default its seed says so")
+	onlyShape = flag.String("shape", "", "the kind of each cell in TestFleets; by default its seed says so")
 )
 
-// TestOperators simulates cells of each kind while operators change them. Each promise that a member
+// TestFleets simulates cells of each kind while operators change them. Each promise that a member
 // may go must be true, and each cell must heal.
-func TestOperators(t *testing.T) {
+func TestFleets(t *testing.T) {
 	if *fleets == 0 {
 		t.Skip("name a number of cells with -fleets")
 	}
@@ -51,7 +51,7 @@ func operate(t *testing.T, seed uint64) Tally {
 	if *onlyShape != "" {
 		kind = shape(*onlyShape)
 	}
-	again := fmt.Sprintf("go -C internal/robust test ./sim -run 'TestOperators$' -fleets 1 -seed %d -steps %d -step %q -shape %q",
+	again := fmt.Sprintf("go -C internal/robust test ./sim -run 'TestFleets$' -fleets 1 -seed %d -steps %d -step %q -shape %q",
 		seed, *stepCount, *onlyStep, kind)
 	stuck := time.AfterFunc(patience, func() { panic("the cell does not end\nagain: " + again) }) // in no bubble
 	defer stuck.Stop()

@@ -236,6 +236,7 @@ func (f *fleet) addMember() {
 
 func (f *fleet) removeAnyMember() {
 	f.removeMember(f.anyReplica())
+	f.mayCash()
 	f.adjustExpect()
 }
 
@@ -253,7 +254,6 @@ func (f *fleet) removeMember(r *replica) {
 		return err
 	})
 	f.remove(closed, r)
-	f.mayCash()
 }
 
 // moveMember gives a new machine a vote, and removes an old one.
@@ -261,6 +261,7 @@ func (f *fleet) moveMember() {
 	old := f.anyReplica()
 	f.grow(1)
 	f.removeMember(old)
+	f.mayCash()
 }
 
 // loseDisk starts a member again with an empty disk. The operator replaces it at once, or leaves that
@@ -291,7 +292,8 @@ func (f *fleet) useSpare() {
 	lost := pick(f.rng, voters...)
 	f.remove(powerCut, lost)
 	if len(voters)%2 == 0 && len(voters) > 2 {
-		// AutoReplace only removes a voter of an even number.
+		// With an even number of voters, AutoReplace gives no spare a vote.
+		f.removeMember(lost)
 		f.insist("promote "+spare.id, func(ctx context.Context, n *chubby.Node) error {
 			return n.AddVoter(ctx, spare.id, spare.addr())
 		})
