@@ -5,7 +5,7 @@
 //	for id in a b c; do ./replicas $id 2>$id.log & done
 //
 // The leader prints a line every second, with the number of its process. End it with kill -9 and that number, and another
-// process continues within 3 s, with a larger fencing token. examples/README.md has the next steps.
+// process continues within 3 s, with a larger fencing token. docs/guide.md has a whole service.
 package main
 
 import (

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+)
+
+type shipment struct{ replica, order int }
+
+// start runs a replica on each node until the test ends. Shipping fails if fails says so.
+func start(t *testing.T, cell *chubbytest.Cell, fails func(replica int) bool) <-chan shipment {
+	shipments := make(chan shipment, 100)
+	var replicas sync.WaitGroup
+	for i, node := range cell.Nodes() {
+		s := newService(node.Client, func(_ context.Context, _ chubby.Sequencer, order int) error {
+			if fails(i) {
+				return errors.New("the warehouse does not answer")
+			}
+			shipments <- shipment{i, order}
+			return nil
+		})
+		s.toLeader.Transport = cell.Transport(i)
+		api := cell.Listen(i, 8080)
+		replicas.Go(func() {
+			if err := s.serve(t.Context(), api); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	t.Cleanup(replicas.Wait)
+	return shipments
+}
+
+// order posts an order to a replica, and returns the answer.
+func order(t *testing.T, cell *chubbytest.Cell, replica int) string {
+	client := &http.Client{Transport: cell.Transport(chubbytest.Outside)}
+	r, err := client.Post(fmt.Sprintf("http://n%d:8080/orders", replica), "", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Body.Close()
+	answer, _ := io.ReadAll(r.Body)
+	return string(answer)
+}
+
+func TestLeaderIsCutOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cell := chubbytest.NewCell(t, 3, func(o *chubby.Options) { o.Expect = 3 })
+		shipments := start(t, cell, func(int) bool { return false })
+		order(t, cell, 0)
+		first := <-shipments
+
+		cell.Partition([]int{first.replica})
+		other := (first.replica + 1) % 3
+		for leader, err := range cell.Node(other).ObserveLeader(t.Context(), election) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			if leader.Generation != 0 && string(leader.Value) != fmt.Sprintf("n%d:8080", first.replica) {
+				break
+			}
+		}
+		if got := order(t, cell, other); got != "order 2\n" {
+			t.Fatalf("the next leader answers %q", got)
+		}
+		for s := range shipments { // order 1 may come again
+			if s.replica == first.replica {
+				t.Error("the former leader still ships")
+			}
+			if s.order == 2 {
+				break
+			}
+		}
+	})
+}
+
+func TestLeaderThatCannotWorkStepsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cell := chubbytest.NewCell(t, 3)
+		var failures atomic.Int32
+		// Each replica fails once, so the order is shipped only if they stay candidates.
+		shipments := start(t, cell, func(int) bool { return failures.Add(1) <= 3 })
+		if got := order(t, cell, 1); got != "order 1\n" {
+			t.Errorf("the answer is %q", got)
+		}
+		if s := <-shipments; s.order != 1 {
+			t.Errorf("order %d was shipped first", s.order)
+		}
+	})
+}
