@@ -1,0 +1,67 @@
+// Command released runs the tests and examples of each released commit against the checkout, so that
+// a change which breaks released programs is found even if it also changes the present tests.
+//
+// It copies them into a module of their own, from where only the public API can be reached. It
+// leaves out the tests that need more than that, those that a newer release has unchanged, and
+// those in exceptions.txt. Start it in the root of a clone, with .ci/released.
+package main
+
+import (
+	_ "embed"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"regexp"
+)
+
+const module = "github.com/chubbygo/chubby"
+
+// releases are the released commits, the newest first.
+var releases = []string{"5a29883", "ad97e7b", "002a893"}
+
+//go:embed exceptions.txt
+var exceptionsText string
+
+func main() {
+	only := flag.String("run", "", "run only the tests that match this `regexp`")
+	keep := flag.Bool("keep", false, "keep the module with the tests, and print where it is")
+	flag.Parse()
+	if err := run(*only, *keep); err != nil {
+		fmt.Fprintln(os.Stderr, "released:", err)
+		os.Exit(1)
+	}
+}
+
+func run(only string, keep bool) error {
+	wanted, err := regexp.Compile(only)
+	if err != nil {
+		return fmt.Errorf("-run: %w", err)
+	}
+	exceptions, err := parseExceptions(exceptionsText)
+	if err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp("", "released")
+	if err != nil {
+		return err
+	}
+	if keep {
+		fmt.Println("the tests are in", dir)
+	} else {
+		defer os.RemoveAll(dir)
+	}
+	if err := writeModule(dir); err != nil {
+		return err
+	}
+	s := &selection{wanted: wanted, exceptions: exceptions, seen: make(map[fingerprint]bool)}
+	for _, commit := range releases {
+		s.counts = counts{}
+		if err := copyRelease(dir, commit, s); err != nil {
+			return fmt.Errorf("%s: %w", commit, err)
+		}
+		fmt.Printf("%s: %d tests to run; %d are as in a newer release, %d need internals, %d are exceptions\n",
+			commit, s.kept, s.repeated, s.internal, s.excepted)
+	}
+	return errors.Join(runTests(dir), exceptions.checkAllUsed())
+}

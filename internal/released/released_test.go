@@ -1,0 +1,77 @@
+package main
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const oldTests = `package chubby_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/hook"
+)
+
+func disk() any { return new(hook.Disk) }
+
+func rowPublic()   {}
+func rowInternal() { fmt.Println(disk()) }
+
+var rows = []func(){rowPublic, rowInternal}
+
+func TestTable(t *testing.T)    { _ = rows }
+func TestShadows(t *testing.T)  { disk := chubby.Options{}; _ = disk }
+func TestIndirect(t *testing.T) { rowInternal() }
+func TestHooks(t *testing.T)    { _ = chubby.Options{}.Hooks }
+func TestHidden(t *testing.T)   { chubby.FlipBit() }
+func TestExcepted(t *testing.T) {}
+`
+
+// Of a release the tests stay that need only the public API. An older release adds only those that
+// differ, in themselves or in what they use.
+func TestPrune(t *testing.T) {
+	exceptions, err := parseExceptions("# why\n* TestExcepted\n")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &selection{wanted: regexp.MustCompile(""), exceptions: exceptions, seen: make(map[fingerprint]bool)}
+	for i, release := range []struct {
+		text string
+		want []string
+	}{
+		{oldTests, []string{`"testing"`, `/chubby"`, "rowPublic", "rowPublic", "TestTable", "TestShadows"}},
+		{strings.Replace(oldTests, "var rows", "// A comment.\nvar rows", 1), nil},
+		{strings.Replace(oldTests, "rowPublic()   {}", "rowPublic() { return }", 1), []string{`"testing"`, "rowPublic", "rowPublic", "TestTable"}},
+	} {
+		files, err := s.prune(releases[0], map[string][]byte{"a_test.go": []byte(release.text)}, []string{"FlipBit"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		left := regexp.MustCompile(`"fmt"|"testing"|/chubby"|hook"|row[A-Z]\w+|Test\w+`).FindAllString(string(files["a_test.go"]), -1)
+		if !slices.Equal(left, release.want) {
+			t.Errorf("release %d: %q is left, want %q", i, left, release.want)
+		}
+	}
+	if err := exceptions.checkAllUsed(); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestExceptions(t *testing.T) {
+	if _, err := parseExceptions(exceptionsText); err != nil {
+		t.Error(err)
+	}
+	for _, bad := range []string{"* TestA", "# why\n\n* TestA", "# why\n1234567 TestA", "# why\n*"} {
+		if _, err := parseExceptions(bad); err == nil {
+			t.Errorf("%q is accepted", bad)
+		}
+	}
+	if unused, err := parseExceptions("# why\n* TestA"); err != nil || unused.checkAllUsed() == nil {
+		t.Errorf("an exception that matches nothing passes; %v", err)
+	}
+}

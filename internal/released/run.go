@@ -1,0 +1,101 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+)
+
+// outcome is what go test has said of one package.
+type outcome struct {
+	failed      bool
+	passedTests int
+	failedTests []string          // top-level ones
+	output      map[string]string // by top-level test; "" is the package itself and its compiler
+}
+
+// runTests runs all tests of the module in dir. A released test that is flaky cannot be mended, so a
+// package that fails runs once more, and only a second failure counts.
+func runTests(dir string) error {
+	outcomes, err := goTest(dir, "./...")
+	if err != nil {
+		return err
+	}
+	passed := 0
+	var broken []string
+	for _, pkg := range slices.Sorted(maps.Keys(outcomes)) {
+		o := outcomes[pkg]
+		if o.failed {
+			fmt.Printf("%s has failed %v, and runs again\n", pkg, o.failedTests)
+			again, err := goTest(dir, pkg)
+			if err != nil {
+				return err
+			}
+			o = again[pkg]
+		}
+		passed += o.passedTests
+		if o.failed {
+			for _, test := range append(o.failedTests, "") {
+				fmt.Print(o.output[test])
+			}
+			broken = append(broken, fmt.Sprintf("%s %v", pkg, o.failedTests))
+		}
+	}
+	fmt.Println(passed, "released tests have passed")
+	if len(broken) > 0 {
+		return fmt.Errorf("the checkout breaks released tests. Mend it, or give the reason in exceptions.txt:\n%s", strings.Join(broken, "\n"))
+	}
+	if passed == 0 {
+		return errors.New("no test has run")
+	}
+	return nil
+}
+
+// goTest runs go test in dir, and returns the outcomes by package.
+func goTest(dir, packages string) (map[string]*outcome, error) {
+	cmd := exec.Command("go", "test", "-json", "-short", "-count=1", "-vet=off", "-trimpath", "-ldflags=-s", packages)
+	cmd.Dir, cmd.Stderr = dir, os.Stderr
+	cmd.Env = append(os.Environ(), "GOWORK=off")
+	out, runErr := cmd.Output()
+	outcomes := make(map[string]*outcome)
+	builds := make(map[string]string) // output of the compiler, by the name of the build
+	explained := runErr == nil
+	for events := json.NewDecoder(bytes.NewReader(out)); events.More(); {
+		var e struct{ Action, Package, Test, Output, ImportPath, FailedBuild string }
+		if err := events.Decode(&e); err != nil {
+			return nil, fmt.Errorf("output of %v: %w", cmd, err)
+		}
+		if e.Package == "" {
+			builds[e.ImportPath] += e.Output
+			continue
+		}
+		o := outcomes[e.Package]
+		if o == nil {
+			o = &outcome{output: make(map[string]string)}
+			outcomes[e.Package] = o
+		}
+		test, _, isSubtest := strings.Cut(e.Test, "/")
+		o.output[test] += e.Output
+		switch {
+		case isSubtest:
+		case e.Action == "pass" && test != "":
+			o.passedTests++
+			delete(o.output, test)
+		case e.Action == "fail" && test != "":
+			o.failedTests = append(o.failedTests, test)
+		case e.Action == "fail":
+			o.failed, explained = true, true
+			o.output[""] += builds[e.FailedBuild]
+		}
+	}
+	if !explained {
+		return nil, fmt.Errorf("%v: %w", cmd, runErr)
+	}
+	return outcomes, nil
+}
