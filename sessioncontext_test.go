@@ -73,3 +73,16 @@ func TestSessionContextOfAClosedSession(t *testing.T) {
 		}
 	})
 }
+
+// Close ends the session's context first, and waits for the cell under that context all the same.
+func TestSessionClosesUnderItsOwnContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, err := chubbytest.NewCell(t, 3).Node(0).NewSession(t.Context(), chubby.SessionOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := s.Close(s.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+}

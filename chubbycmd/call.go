@@ -9,6 +9,7 @@ import (
 	"io"
 	"math"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -129,7 +130,8 @@ func (c *call) input() ([]byte, error) {
 	if isClosed(c.stdin) {
 		return nil, usage("the standard input is closed, so there is nothing to write; to write an empty file, give \"\" as VALUE")
 	}
-	if t, _ := c.target(); t.config == "-" {
+	t, _ := c.target()
+	if t.config == "-" || slices.ContainsFunc([]string{t.config, t.secretFile, t.cert, t.key, t.ca}, namesStdin) {
 		return nil, usage("the standard input cannot have both the settings and VALUE; put one of them into a file")
 	}
 	data, err := io.ReadAll(io.LimitReader(c.stdin, stdinMax))
@@ -137,6 +139,11 @@ func (c *call) input() ([]byte, error) {
 		return nil, usage("the standard input: %v", err)
 	}
 	return data, nil
+}
+
+// namesStdin reports whether the file name stands for the standard input.
+func namesStdin(name string) bool {
+	return name == "/dev/stdin" || name == "/dev/fd/0" || name == "/proc/self/fd/0"
 }
 
 func (c *call) run(ctx context.Context) error {

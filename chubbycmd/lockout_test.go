@@ -16,6 +16,8 @@ func TestAdministratorStays(t *testing.T) {
 		{"set /acl/admins alice", 1, "administrators"}, // without certificates there is no alice
 		{"acl /ls/local --change ops", 1, "add yourself"},
 		{"acl -r / --change ops", 1, "add yourself"},
+		{"set /acl/oncall client --ttl 1h", 0, ""},
+		{"acl -r / --change oncall", 1, "ends by itself"},
 		{"acl /ls/local/acl/admins --remove client", 1, "another administrator"},
 		{"set /acl/admins alice,client", 0, ""},
 

@@ -72,8 +72,11 @@ func TestSettingsComeFromPipes(t *testing.T) {
 		}
 		runScript(t, []scriptLine{{"set /a 1 --addrs " + addr + " --config " + pipeWith(t, text), 0, ""}})
 	}
-	if code, _, errs := typed(t, "{}", "set", "/a", "-", "--config", "-", "--addrs", addr); code != exitUsage {
-		t.Errorf("settings and VALUE from one input: %d, %s", code, errs)
+	for _, from := range [][]string{{"--config", "-"}, {"--secret-file", "/dev/stdin"}} {
+		code, _, errs := typed(t, "{}", "set", "/a", "-", from[0], from[1], "--addrs", addr)
+		if code != exitUsage || !strings.Contains(errs, "cannot have both") {
+			t.Errorf("%s and VALUE from one input: %d, %s", from, code, errs)
+		}
 	}
 	t.Chdir(t.TempDir())
 	write(t, "secret", strings.Repeat("x", 32))
