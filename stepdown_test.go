@@ -2,6 +2,7 @@ package chubby_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"testing"
@@ -101,4 +102,11 @@ func TestLeaderInfoHasTheSequencer(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Programs serve LeaderInfo as JSON, also while nobody leads.
+func TestLeaderInfoOfNobodyIsJSON(t *testing.T) {
+	if _, err := json.Marshal(chubby.LeaderInfo{}); err != nil {
+		t.Error(err)
+	}
 }

@@ -1,6 +1,7 @@
 package chubbytest
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/chubbygo/chubby"
@@ -36,6 +37,11 @@ func (c *Cell) publishReplicas(starting *seat) {
 		}
 	}
 	c.net.Name(replicasName, hosts...)
+}
+
+// endedAsReplica reports whether err is a fault after which a replica without a disk starts again.
+func endedAsReplica(err error) bool {
+	return errors.Is(err, chubby.ErrNoQuorum) || errors.Is(err, chubby.ErrWrongCell)
 }
 
 // hasReplicas reports whether nodes of the cell have Expect.

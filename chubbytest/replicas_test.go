@@ -45,3 +45,21 @@ func TestReplicasWithoutDisks(t *testing.T) {
 		}
 	})
 }
+
+// A replica that ends because most others have died does not fail the test.
+func TestReplicaMayStopByItself(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cell := chubbytest.NewCell(t, 3, func(o *chubby.Options) { o.Expect = 3 })
+		if _, err := cell.Node(2).Set(t.Context(), "/a", nil); err != nil {
+			t.Fatal(err)
+		}
+		cell.Crash(0)
+		cell.Crash(1)
+		cell.Restart(0)
+		cell.Restart(1)
+		<-cell.Node(2).Done()
+		if err := cell.Node(2).Err(); !errors.Is(err, chubby.ErrNoQuorum) {
+			t.Errorf("the survivor ended with %v, want ErrNoQuorum", err)
+		}
+	})
+}

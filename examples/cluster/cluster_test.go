@@ -117,9 +117,9 @@ func TestCluster(t *testing.T) {
 	rest := out.String()
 	for _, line := range []string{ // in this order
 		`^leader election\n   three processes have started: A, B, C\n`,
-		`^   DEAD is elected leader, with fencing token \d+\n`,
+		`^   DEAD is elected leader, with fencing token \d+ in epoch \d+\n`,
 		`^   DEAD is killed \(kill -9\); (its kernel tells the others, .*|the others wait for its lease of 2 s \(.+\))\n`,
-		`^   PRIMARY is elected leader \d+\.\d+ s later, with the larger fencing token \d+\n`,
+		`^   PRIMARY is elected leader \d+\.\d+ s later, with the larger fencing token \d+ in that epoch\n`,
 		`^   . and . both answer that PRIMARY is the leader\n`,
 		`PRIMARY gets the lock /service/disk .*\n +1:local:\d+:/service/disk:exclusive:\d+:`,
 		`PRIMARY releases the lock; OTHER gets it`,

@@ -127,7 +127,7 @@ func (s *show) elect(ctx context.Context) error {
 		return err
 	}
 	s.primary, s.sequence = first.who, first.sequencer
-	s.say("%s is elected leader, with fencing token %d", first.who.name, first.sequencer.Generation)
+	s.say("%s is elected leader, with fencing token %d in epoch %d", first.who.name, first.sequencer.Generation, first.sequencer.Epoch)
 	if _, err := s.agree(ctx); err != nil {
 		return err
 	}
@@ -154,7 +154,7 @@ func (s *show) elect(ctx context.Context) error {
 		return fmt.Errorf("the new leader's sequencer %v is not larger than %v", second.sequencer, first.sequencer)
 	}
 	s.primary, s.sequence = second.who, second.sequencer
-	s.say("%s is elected leader %.2f s later, with the larger fencing token %d", second.who.name, time.Since(died).Seconds(), second.sequencer.Generation)
+	s.say("%s is elected leader %.2f s later, with the larger fencing token %d in that epoch", second.who.name, time.Since(died).Seconds(), second.sequencer.Generation)
 	for _, p := range s.cast {
 		if p != s.primary && p != s.killed {
 			s.other = p
