@@ -27,7 +27,7 @@ func TestFirstListShutsNobodyOut(t *testing.T) {
 			create := chubby.OpCreate("/acl/ops", []byte("alice"), chubby.CreateOptions{})
 			for call, err := range map[string]error{
 				"Set":               second2(c.Set(ctx, "/acl/ops", []byte("alice, bob"))),
-				"Set of an address": second2(c.Set(ctx, "ls/local/acl/ops/", []byte("alice"))),
+				"Set of an address": second2(c.Set(ctx, "ls/local/acl/ops", []byte("alice"))),
 				"Create":            second2(c.Create(ctx, "/acl/ops", nil, chubby.CreateOptions{})),
 				"Create of all":     second2(c.Create(ctx, "/acl", nil, chubby.CreateOptions{Dir: true})),
 				"Session.Create":    second2(s.Create(ctx, "/acl/ops", []byte("alice"), chubby.CreateOptions{})),

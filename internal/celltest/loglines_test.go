@@ -214,7 +214,8 @@ func TestLogOfLostLock(t *testing.T) {
 		lead(b)
 		ours := func(n *chubby.Node) (list []string) {
 			for _, line := range logs.take(n.Status().ID) {
-				if strings.Contains(line, "path=") {
+				// TestLeadershipIsLoggedAndCounted has the lines with a sequencer.
+				if strings.Contains(line, "path=") && !strings.Contains(line, "sequencer=") {
 					list = append(list, line)
 				}
 			}
@@ -239,7 +240,7 @@ func TestLogOfLostLock(t *testing.T) {
 		want(a, `level=INFO msg="lock held again" path=/import/primary cause="the session was saved within its grace period"`)
 		cell.Partition([]int{cut[0]}, others(3, cut[0]))
 		time.Sleep(30 * time.Second)
-		want(b) // it leads, and nothing is to be said of that
+		want(b) // it has lost nothing
 		cell.Heal()
 		time.Sleep(10 * time.Second)
 		want(a, `level=WARN msg="lock lost" path=/import/primary cause="no contact for 12s"`, waits(b))

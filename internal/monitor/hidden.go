@@ -20,9 +20,10 @@ func (m *Monitor) noteLockEvent(b *member.Batch, about *state.Event, e Event) {
 	m.LockHistory.add(e)
 }
 
-// HideUnreadable hides, for good, the events at paths that not everybody may read in root.
+// HideUnreadable hides, for good, the events at paths that not everybody may read in root,
+// which is nil while the node is in no cell.
 func (h *History) HideUnreadable(root *state.State) {
-	if !root.Guarded() {
+	if root == nil || !root.Guarded() {
 		return
 	}
 	h.mu.Lock()
