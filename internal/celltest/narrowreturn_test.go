@@ -17,6 +17,10 @@ func withTLS(o *chubby.Options) { o.Secret = bytes.Repeat([]byte("s"), 32) }
 // outrunLog writes and compacts until a member that is down needs a snapshot.
 func outrunLog(t *testing.T, leader *chubby.Node) {
 	t.Helper()
+	// Raft repeats the request that it made first. That one must be small, or it is lost on a narrow
+	// line before the leader ever tries the snapshot.
+	mustSet(t, leader, "/a", "x")
+	time.Sleep(time.Second)
 	for range 300 {
 		mustSet(t, leader, "/a", strings.Repeat("x", 4000))
 	}
