@@ -6,8 +6,8 @@ import (
 	"iter"
 	"path"
 
-	"github.com/chubbygo/chubby/internal/rule"
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/protocol/rule"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
 // ListOptions says what [Client.Children] gives. The zero value is all children from the first on, without contents.

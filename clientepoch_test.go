@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/chubbygo/chubby/internal/pace"
+	"github.com/chubbygo/chubby/internal/base/pace"
 )
 
 // The answer that opens a session may be on its way while the cell begins anew. The session is not kept: another client may

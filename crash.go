@@ -5,11 +5,11 @@ import (
 	"net"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/command"
-	"github.com/chubbygo/chubby/internal/lifeline"
-	"github.com/chubbygo/chubby/internal/member"
+	"github.com/chubbygo/chubby/internal/node/member"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/state/command"
 	"github.com/chubbygo/chubby/internal/transport"
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/transport/lifeline"
 )
 
 // CrashStatus says whether a crash of a process frees its locks at once; see [Options.ReleaseOnCrash].

@@ -3,7 +3,7 @@ package chubby
 import (
 	"time"
 
-	"github.com/chubbygo/chubby/internal/notice"
+	"github.com/chubbygo/chubby/internal/base/notice"
 )
 
 // logLeadership logs that this process leads, if l is a leadership.

@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/chubbygo/chubby/internal/environ"
-	"github.com/chubbygo/chubby/internal/rule"
+	"github.com/chubbygo/chubby/internal/config/environ"
+	"github.com/chubbygo/chubby/internal/protocol/rule"
 	"github.com/chubbygo/chubby/internal/storage"
 )
 

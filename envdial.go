@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chubbygo/chubby/internal/environ"
+	"github.com/chubbygo/chubby/internal/config/environ"
 )
 
 // LoadDialEnv makes DialOptions from environment variables, by the rules of [LoadEnv]. A field that

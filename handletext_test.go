@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/chubbygo/chubby/internal/allocs"
+	"github.com/chubbygo/chubby/internal/test/allocs"
 )
 
 // FuzzHandleText: a text is refused as ErrBadHandle, or it is the one form of what it says.

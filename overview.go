@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/monitor"
-	"github.com/chubbygo/chubby/internal/rule"
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/node/monitor"
+	"github.com/chubbygo/chubby/internal/protocol/rule"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
 // PastEvent is something that happened in the last hour. Fields that do not belong to its Kind are zero. Names that are too long

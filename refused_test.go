@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/chubbygo/chubby/internal/memnet"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 // A call that the member refuses leaves no place of its session taken.

@@ -9,7 +9,7 @@ import (
 	"runtime/debug"
 	"strings"
 
-	"github.com/chubbygo/chubby/internal/credential"
+	"github.com/chubbygo/chubby/internal/config/credential"
 )
 
 func configCommand() *command {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/health"
+	"github.com/chubbygo/chubby/internal/frontend/health"
 )
 
 // A page that comes again has room for so many.

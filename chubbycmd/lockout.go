@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/rule"
+	"github.com/chubbygo/chubby/internal/protocol/rule"
 	"github.com/chubbygo/chubby/internal/state"
 )
 

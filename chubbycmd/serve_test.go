@@ -16,8 +16,8 @@ import (
 	"testing"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/credential"
-	"github.com/chubbygo/chubby/internal/fault"
+	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/config/credential"
 	"github.com/chubbygo/chubby/internal/hook"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/jsonfile"
+	"github.com/chubbygo/chubby/internal/config/jsonfile"
 )
 
 // fileSettings are those of a JSON file. The last two are ChubbyGo's.

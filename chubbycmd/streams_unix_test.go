@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/chubbygo/chubby/internal/epoch"
+	"github.com/chubbygo/chubby/internal/node/epoch"
 )
 
 // A backup takes the place of a file and of nothing else: into a pipe it is written, and a link still leads where it led.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chubbygo/chubby/internal/credential"
+	"github.com/chubbygo/chubby/internal/config/credential"
 )
 
 // bare takes away whatever says in this process's surroundings which cell is meant.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/credential"
+	"github.com/chubbygo/chubby/internal/config/credential"
 )
 
 // A setting is missing or wrong, so the cell is not reached. The error names the setting: whoever follows it is let in.

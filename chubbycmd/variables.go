@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/environ"
+	"github.com/chubbygo/chubby/internal/config/environ"
 )
 
 const variablePrefix = "CHUBBY_"

@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"sync"
 
-	"github.com/chubbygo/chubby/internal/serving"
+	"github.com/chubbygo/chubby/internal/frontend/serving"
 )
 
 // answerWriter passes the leader's answer to the client. ReverseProxy would add the leader's

@@ -15,7 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/serving"
+	"github.com/chubbygo/chubby/internal/frontend/serving"
 )
 
 var (

@@ -13,7 +13,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
-	"github.com/chubbygo/chubby/internal/level"
+	"github.com/chubbygo/chubby/internal/state/level"
 )
 
 // get asks a handler as curl does, or as a browser.

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/serving"
+	"github.com/chubbygo/chubby/internal/frontend/serving"
 )
 
 // lastWords is how long a handler may go on writing after its term is over, from its first write.

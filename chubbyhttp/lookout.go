@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/serving"
+	"github.com/chubbygo/chubby/internal/frontend/serving"
 )
 
 // lookout knows who leads at a path. It begins to watch when it is first asked, and ends with the

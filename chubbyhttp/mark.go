@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/serving"
+	"github.com/chubbygo/chubby/internal/frontend/serving"
 )
 
 // The headers between replicas. next never sees a mark, so no answer of next looks like a refusal.

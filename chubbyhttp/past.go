@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/health"
+	"github.com/chubbygo/chubby/internal/frontend/health"
 )
 
 // past is the last hour, as lanes above each other, two charts and a list.

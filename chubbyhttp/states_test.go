@@ -24,7 +24,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
-	"github.com/chubbygo/chubby/internal/memnet"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 // With this variable TestStates writes its pages into that directory, after an hour with some work, and has the Chromium in PATH take

@@ -11,7 +11,7 @@ import (
 	"unicode"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/health"
+	"github.com/chubbygo/chubby/internal/frontend/health"
 )
 
 // view is what the page for browsers shows. Its texts are safe to show; the template escapes them for HTML.

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/memnet"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 // The name by which nodes with Expect find each other, like a headless Service of Kubernetes.

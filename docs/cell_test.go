@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/credential"
+	"github.com/chubbygo/chubby/internal/config/credential"
 )
 
 const (

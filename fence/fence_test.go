@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/chubbygo/chubby/fence"
-	"github.com/chubbygo/chubby/internal/allocs"
-	"github.com/chubbygo/chubby/internal/rule"
+	"github.com/chubbygo/chubby/internal/protocol/rule"
+	"github.com/chubbygo/chubby/internal/test/allocs"
 )
 
 func Example() {

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/chubbygo/chubby/internal/sum"
+	"github.com/chubbygo/chubby/internal/base/sum"
 )
 
 // chain is a sequence of writes, one after the other, in a directory that nothing else writes to: a counter and files.

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/sum"
+	"github.com/chubbygo/chubby/internal/base/sum"
 )
 
 const (

@@ -17,7 +17,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/credential"
+	"github.com/chubbygo/chubby/internal/config/credential"
 )
 
 // cluster is Kubernetes, with the pods of one manifest at a time.

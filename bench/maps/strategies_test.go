@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/chubbygo/chubby/internal/command"
-	"github.com/chubbygo/chubby/internal/index"
 	"github.com/chubbygo/chubby/internal/state"
+	"github.com/chubbygo/chubby/internal/state/command"
+	"github.com/chubbygo/chubby/internal/state/index"
 )
 
 // BenchmarkStrategy compares what Options.Map offers, and a plain map under an RWMutex, in the mixes of ChubbyGo's

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"github.com/chubbygo/chubby/internal/serving"
+	"github.com/chubbygo/chubby/internal/frontend/serving"
 )
 
 // The metadata with which a client marks a call. Anybody can make up a mark, so it can only have a

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/chubbygo/chubby/internal/serving"
+	"github.com/chubbygo/chubby/internal/frontend/serving"
 )
 
 // serveStream calls handle for a stream that has entered t.

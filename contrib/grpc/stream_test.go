@@ -19,7 +19,7 @@ import (
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
 	chubbygrpc "github.com/chubbygo/chubby/contrib/grpc"
-	"github.com/chubbygo/chubby/internal/memnet"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 // chat is a service of three servers in virtual time. Server i is at r<i>:80, beside node i.

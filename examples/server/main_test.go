@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/memnet"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 // Three of them are a cell. They end when they are told to.

@@ -30,7 +30,7 @@ package client
 //
 // # Why a dialled call is executed exactly once
 //
-// The argument in internal/member is about copies of a command, whatever way they take. An attempt is such a copy: it carries the same
+// The argument in internal/node/member is about copies of a command, whatever way they take. An attempt is such a copy: it carries the same
 // (session, sequence) to every member, and members forward the bytes unchanged. Only the end of a call differs. If the answer to an
 // attempt was lost, or was "unknown", the command may have been executed. From then on only a result of the state machine ends the
 // call (verdict.offered); after a refusal, such as overloaded, the client tries again. The reason why a stream ended says nothing about
@@ -45,7 +45,7 @@ package client
 //
 // The client counts its lease from the moment when it sent the KeepAlive, or the attempt that opened the session. A member passes a
 // KeepAlive to the cell leader (Node.Renew) and never answers it itself. So the leader receives it after the client sent it, and the
-// argument for sessions in internal/leadership applies unchanged; the extra hop only makes the client's count end earlier. A member
+// argument for sessions in internal/node/leadership applies unchanged; the extra hop only makes the client's count end earlier. A member
 // gathers the KeepAlives of its clients for up to 50 ms and asks once for all of them (relay), which saves most calls and confirm
 // rounds. Clients send at the same moments (fallIn), so that their member wakes once for many. Both waits lie between the client's
 // sending and the leader's receipt. They cost up to a tenth of a second of a lease, and no safety.
@@ -76,7 +76,7 @@ package client
 // # Watches
 //
 // A watch is registered at the home, which keeps only its position in the history. The client asks for the next events, and the answer
-// waits until there are some (watchSource in internal/server). An answer has as many whole revisions as fit in 64 KiB, or one larger
+// waits until there are some (watchSource in internal/node/server). An answer has as many whole revisions as fit in 64 KiB, or one larger
 // revision in several frames. The member sends nothing unasked, so a slow loop fills no queue. When the home changes, the client
 // registers the watch there from the revision after the last one that it got whole. All members have the same events under the same
 // revisions, so the watch has no gap and no duplicate. If the new home has already dropped this revision, the watch has lagged.

@@ -12,15 +12,15 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby/fence"
-	"github.com/chubbygo/chubby/internal/cell"
-	"github.com/chubbygo/chubby/internal/command"
-	"github.com/chubbygo/chubby/internal/fault"
+	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/base/pace"
 	"github.com/chubbygo/chubby/internal/hook"
-	"github.com/chubbygo/chubby/internal/level"
-	"github.com/chubbygo/chubby/internal/pace"
-	"github.com/chubbygo/chubby/internal/rule"
+	"github.com/chubbygo/chubby/internal/protocol/cell"
+	"github.com/chubbygo/chubby/internal/protocol/rule"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/state/command"
+	"github.com/chubbygo/chubby/internal/state/level"
 	"github.com/chubbygo/chubby/internal/transport"
-	"github.com/chubbygo/chubby/internal/wire"
 )
 
 // Cell is the cell of a dialled Client: one stream to each member, one of which is home.

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby/internal/client"
-	"github.com/chubbygo/chubby/internal/command"
-	"github.com/chubbygo/chubby/internal/memnet"
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/state/command"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 // A KeepAlive does not wait behind long contents, in either direction, when there is another member to ask.

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/pace"
+	"github.com/chubbygo/chubby/internal/base/pace"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/transport"
-	"github.com/chubbygo/chubby/internal/wire"
 )
 
 // A stream that stands need not lead anywhere. A firewall that was restarted drops what belongs to connections that it does not know,

@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/memnet"
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 // KeepAlives that clients send at moments of their own reach a member at few, soon after. Who acknowledges a holding or is

@@ -8,10 +8,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/lifeline"
-	"github.com/chubbygo/chubby/internal/rule"
+	"github.com/chubbygo/chubby/internal/protocol/rule"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/transport"
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/transport/lifeline"
 )
 
 // listLasts is how long the list of members serves, in a Client that is connected to only one.

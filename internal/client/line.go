@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/cache"
-	"github.com/chubbygo/chubby/internal/cell"
-	"github.com/chubbygo/chubby/internal/level"
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/protocol/cache"
+	"github.com/chubbygo/chubby/internal/protocol/cell"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/state/level"
 )
 
 // memberLine is the stream to the member that leads the cell, for a Client that caches. If no address leads there, as behind a load

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/chubbygo/chubby/internal/fault"
+	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/transport"
-	"github.com/chubbygo/chubby/internal/wire"
 )
 
 // longest is the patience for what takes its time at a member. A stream whose other side is gone breaks long before.

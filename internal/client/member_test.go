@@ -12,14 +12,14 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/chubbygo/chubby/internal/base/pace"
 	"github.com/chubbygo/chubby/internal/client"
-	"github.com/chubbygo/chubby/internal/command"
 	"github.com/chubbygo/chubby/internal/hook"
-	"github.com/chubbygo/chubby/internal/level"
-	"github.com/chubbygo/chubby/internal/memnet"
-	"github.com/chubbygo/chubby/internal/pace"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/state/command"
+	"github.com/chubbygo/chubby/internal/state/level"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 	"github.com/chubbygo/chubby/internal/transport"
-	"github.com/chubbygo/chubby/internal/wire"
 )
 
 // member is one as a dialled client sees it. It answers each kind of call as the test says, and else as one that is well

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/rule"
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/protocol/rule"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
 // Machines are replaced, and the list of addresses that a program was given stays. So whoever answers at one of them is asked for the

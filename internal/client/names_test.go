@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby/internal/client"
-	"github.com/chubbygo/chubby/internal/memnet"
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 // Two of three machines were replaced, and a program starts with the old list. The member that is left names the others, and the client

@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/level"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/state/level"
 	"github.com/chubbygo/chubby/internal/transport"
-	"github.com/chubbygo/chubby/internal/wire"
 )
 
 // Long directories and backups come in parts. The client asks for the next part when it has the last, and for as much as the line

@@ -12,11 +12,11 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/cell"
-	"github.com/chubbygo/chubby/internal/fault"
-	"github.com/chubbygo/chubby/internal/pace"
+	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/base/pace"
+	"github.com/chubbygo/chubby/internal/protocol/cell"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/transport"
-	"github.com/chubbygo/chubby/internal/wire"
 )
 
 const (

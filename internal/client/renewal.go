@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/life"
-	"github.com/chubbygo/chubby/internal/pace"
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/base/life"
+	"github.com/chubbygo/chubby/internal/base/pace"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
 // A KeepAlive may go through any member, since only the cell leader answers it. It goes through the home, where others are on

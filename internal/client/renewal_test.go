@@ -8,10 +8,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/chubbygo/chubby/internal/base/fault"
 	"github.com/chubbygo/chubby/internal/client"
-	"github.com/chubbygo/chubby/internal/fault"
-	"github.com/chubbygo/chubby/internal/memnet"
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 var keepAlive = &wire.KeepAlive{Sessions: []uint64{7}}

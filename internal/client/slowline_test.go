@@ -13,7 +13,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/internal/hook"
-	"github.com/chubbygo/chubby/internal/memnet"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 // slowCell runs f in a bubble with a node and a Client. slow makes their network carry so many KiB a second in each

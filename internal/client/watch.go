@@ -7,11 +7,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/cell"
-	"github.com/chubbygo/chubby/internal/fault"
+	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/protocol/cell"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/state"
-	"github.com/chubbygo/chubby/internal/watch"
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/state/watch"
 )
 
 // watcher is a watch at the home of a dialled Client. All members have the same events under the same revisions, so

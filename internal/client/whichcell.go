@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/chubbygo/chubby/internal/fault"
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
 // An address is no proof of who answers there: pods, containers and DNS names change hands, and a node of another cell may

@@ -2,7 +2,7 @@ package state
 
 import "slices"
 
-// What the cell leader asks for the client cache; see internal/cache.
+// What the cell leader asks for the client cache; see internal/protocol/cache.
 
 // Caches reports whether the session lives, and was opened by principal as one whose client caches, with a lease of at
 // least so many milliseconds.

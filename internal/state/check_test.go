@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/chubbygo/chubby/fence"
-	"github.com/chubbygo/chubby/internal/command"
+	"github.com/chubbygo/chubby/internal/state/command"
 )
 
 // Check finds damage of every kind that a test can think of.

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/chubbygo/chubby/fence"
-	"github.com/chubbygo/chubby/internal/command"
+	"github.com/chubbygo/chubby/internal/state/command"
 )
 
 // A new epoch keeps the entries and the floors of session ids, ends everything that belongs to sessions, and begins with

@@ -1,9 +1,9 @@
 package state
 
-import "github.com/chubbygo/chubby/internal/index"
+import "github.com/chubbygo/chubby/internal/state/index"
 
 // The index in front of the tree has the record of each path as it is in the newest state, or in one that is about to be
-// published. Every state since the one that Indexed returned shares it. internal/index/argument.go says why reads through it are right.
+// published. Every state since the one that Indexed returned shares it. internal/state/index/argument.go says why reads through it are right.
 
 // Indexed returns s with an index of this kind in front of its tree, nil index for index.None. It reads all of s. One
 // Machine at a time may go on from what it returns.

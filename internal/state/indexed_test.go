@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/chubbygo/chubby/internal/command"
-	"github.com/chubbygo/chubby/internal/index"
+	"github.com/chubbygo/chubby/internal/state/command"
+	"github.com/chubbygo/chubby/internal/state/index"
 )
 
 func eachIndex(t *testing.T, f func(t *testing.T, k index.Kind)) {

@@ -3,7 +3,7 @@ package state
 import (
 	"slices"
 
-	"github.com/chubbygo/chubby/internal/command"
+	"github.com/chubbygo/chubby/internal/state/command"
 )
 
 // How a session with very many ephemeral entries ends. While one command is executed the whole cell stands still, so no

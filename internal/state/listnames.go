@@ -3,7 +3,7 @@ package state
 import (
 	"math"
 
-	"github.com/chubbygo/chubby/internal/command"
+	"github.com/chubbygo/chubby/internal/state/command"
 )
 
 // ListsAt gives the files of the lists that count at path, a canonical one: for reading, writing and changing the names, "" where none

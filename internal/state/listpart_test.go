@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/chubbygo/chubby/internal/command"
+	"github.com/chubbygo/chubby/internal/state/command"
 )
 
 // The parts of a directory, of any size, make up the list of all of it, for whoever may read it, and end where it ends.

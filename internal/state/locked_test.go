@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/chubbygo/chubby/fence"
-	"github.com/chubbygo/chubby/internal/command"
+	"github.com/chubbygo/chubby/internal/state/command"
 )
 
 // Goal: Locked gives what a walk over everything gives, in the same order, from any place on. Method: random locks with names that

@@ -1,6 +1,6 @@
 package state
 
-import "github.com/chubbygo/chubby/internal/command"
+import "github.com/chubbygo/chubby/internal/state/command"
 
 // Names that nest. People name an election "/orders" and those of its parts "/orders/shard-1", and campaign for them in any
 // order. The first is to have a file at its path, the others want a directory there. So that neither is in the other's way:

@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/chubbygo/chubby/internal/command"
+	"github.com/chubbygo/chubby/internal/state/command"
 )
 
 // slotsMax is how many nodes a cell can tell apart at a time: sonyflake's machine id has 16 bits.

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/chubbygo/chubby/fence"
-	"github.com/chubbygo/chubby/internal/command"
+	"github.com/chubbygo/chubby/internal/state/command"
 )
 
 // Survey is who holds what, for somebody who looks at the whole cell.

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/chubbygo/chubby/fence"
-	"github.com/chubbygo/chubby/internal/command"
+	"github.com/chubbygo/chubby/internal/state/command"
 )
 
 // crowd is a state with many locks, of which some are waited for: the higher the number, the longer.

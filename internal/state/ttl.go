@@ -3,7 +3,7 @@ package state
 import (
 	"encoding/binary"
 
-	"github.com/chubbygo/chubby/internal/command"
+	"github.com/chubbygo/chubby/internal/state/command"
 )
 
 // Files with a TTL. No such file may go before its TTL has passed, counted from the command that made it; somebody may pay twice

@@ -7,7 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/chubbygo/chubby/internal/fault"
+	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
 // Copy copies the files of a closed node to a directory that does not exist yet. Nobody can open the node meanwhile, and nothing in

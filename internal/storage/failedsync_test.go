@@ -11,7 +11,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"github.com/chubbygo/chubby/internal/iotrace"
+	"github.com/chubbygo/chubby/internal/test/iotrace"
 )
 
 // Goal: what a failed sync has left in the kernel's memory only is not taken for durable. Method: on the disk, bolt's files lack the

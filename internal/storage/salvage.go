@@ -13,8 +13,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/fault"
-	"github.com/chubbygo/chubby/internal/sum"
+	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/base/sum"
 )
 
 // Salvage is for a directory that Open refuses as damaged. It has recover work on a new one, of all that can be read in any page of

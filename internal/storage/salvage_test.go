@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/fault"
+	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
 // Goal: of damaged data Recover takes all that can be read, and until it is done nothing has changed. Method: each thing that a

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/fault"
+	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
 // crowdedFile cannot be opened before a certain time.

@@ -13,9 +13,9 @@ import (
 	"github.com/hashicorp/raft"
 	"go.etcd.io/bbolt"
 
-	"github.com/chubbygo/chubby/internal/fault"
-	"github.com/chubbygo/chubby/internal/iotrace"
-	"github.com/chubbygo/chubby/internal/sum"
+	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/base/sum"
+	"github.com/chubbygo/chubby/internal/test/iotrace"
 )
 
 // inOneFile changes snap.db in place, as earlier releases do. They know no other snapshot file.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/sum"
+	"github.com/chubbygo/chubby/internal/base/sum"
 )
 
 // A snapshot is written in pieces of any size, and its sum is that of the whole: on every machine, or a node could not read what

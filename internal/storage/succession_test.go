@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/chubbygo/chubby/internal/fault"
+	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
 // TestRecoverDiesAtItsEnd loses an entry that log.db speaks of, and ends the process when Recover is done but for closing the

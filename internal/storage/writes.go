@@ -3,7 +3,7 @@ package storage
 import (
 	"time"
 
-	"github.com/chubbygo/chubby/internal/meter"
+	"github.com/chubbygo/chubby/internal/base/meter"
 )
 
 // Writes tells how long the disk takes for what calls wait for, and for the syncs of a relaxed policy. What removes old

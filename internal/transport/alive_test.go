@@ -5,8 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/pace"
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/base/pace"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
 // Clients that have nothing to say do not say so all at once: their member's heartbeats would wait behind thousands. Each has a

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
 // ClientHandler answers the calls of one dialled client's stream.

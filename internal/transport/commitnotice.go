@@ -7,8 +7,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/wire"
-	"github.com/chubbygo/chubby/internal/witness"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/protocol/witness"
 )
 
 // catchUpSilence is for how long a member that was sent a snapshot may be silent until nobody waits for it any more.

@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/memnet"
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 // Everybody comes back at once, and has begun to speak before the first one is served: nobody is sent away, whoever else comes.

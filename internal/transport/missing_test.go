@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/memnet"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 // Only servers of the configuration that were asked and cannot be reached are missing.

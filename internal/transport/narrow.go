@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
 // A way may pass what is small and lose the rest, as a tunnel does whose packets are smaller than both ends believe. Then a leader's

@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/memnet"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 // Who gave up leadership does not come back at once.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/fault"
+	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
 // fakeConn is a connection that notes its end.

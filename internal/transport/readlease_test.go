@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/chubbygo/chubby/internal/hook"
-	"github.com/chubbygo/chubby/internal/memnet"
-	"github.com/chubbygo/chubby/internal/readlease"
+	"github.com/chubbygo/chubby/internal/protocol/readlease"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 // A vote waits for the read lease of who asks for it and for that of who is asked, a pre-vote for neither. Nothing is promised while

@@ -10,8 +10,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/wire"
-	"github.com/chubbygo/chubby/internal/witness"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/protocol/witness"
 )
 
 // The line between two members may break while both reach a third. Then the streams between them go through that one:

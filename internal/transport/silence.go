@@ -5,7 +5,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
 // snapshotSilence is how long a line may stand still under a snapshot, which would have to begin anew.

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/memnet"
-	"github.com/chubbygo/chubby/internal/wire"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 // A client waits for its turn at two members. When it comes at one the other is left, before that has done anything, and what was begun is

@@ -8,8 +8,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/wire"
-	"github.com/chubbygo/chubby/internal/witness"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/protocol/witness"
 )
 
 // raft takes the witness for a voter like others. What it asks is answered here, and nothing is ever dialled for it.

@@ -13,9 +13,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/memnet"
-	"github.com/chubbygo/chubby/internal/wire"
-	"github.com/chubbygo/chubby/internal/witness"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/protocol/witness"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 // register is a witness's in memory.

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby/contrib/witness/witnesstest"
-	"github.com/chubbygo/chubby/internal/register"
+	"github.com/chubbygo/chubby/internal/protocol/register"
 )
 
 // store does what S3 does with one object. The command in the page about witnesses tests a real one.

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/register"
+	"github.com/chubbygo/chubby/internal/protocol/register"
 )
 
 // Register is what a [github.com/chubbygo/chubby.Witness] does.

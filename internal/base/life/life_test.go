@@ -1,0 +1,233 @@
+package life
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/base/fault"
+)
+
+var errDisk = errors.New("the disk is gone")
+
+func quiet() *slog.Logger { return slog.New(slog.DiscardHandler) }
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// begin gives a group whose end takes so long, and how often that was called.
+func begin(takes time.Duration) (g *Group, ends *atomic.Int64) {
+	ends = new(atomic.Int64)
+	g = New(quiet(), func() {
+		ends.Add(1)
+		time.Sleep(takes)
+		g.Cancel()
+		g.Wait()
+	})
+	return g, ends
+}
+
+func TestEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, ends := begin(longPatience - time.Second)
+		if g.Stopped() || g.Err() != nil || g.Life().Err() != nil || isClosed(g.Done()) {
+			t.Error("it has ended before it began")
+		}
+		if !g.Closing() || g.Closing() {
+			t.Error("not the first Closing is the first one")
+		}
+		g.Stop()
+		g.Stop()
+		if !g.Stopped() || !isClosed(g.Halted()) {
+			t.Error("calls go on")
+		}
+		time.Sleep(longPatience - 2*time.Second)
+		if isClosed(g.Done()) || g.Life().Err() != nil {
+			t.Error("Done does not wait for the end")
+		}
+		<-g.Done()
+		if g.Err() != nil || !errors.Is(g.StopCause(), fault.ErrClosed) || g.Life().Err() == nil || ends.Load() != 1 {
+			t.Errorf("closed, it ends with %v and %v, %d times", g.Err(), g.StopCause(), ends.Load())
+		}
+	})
+}
+
+// A fault is told, and only the first one: later ones follow from it. What hangs with it does not keep Done from being closed,
+// whether the fault comes before Close or during it; without a fault Done waits.
+func TestEndAfterFault(t *testing.T) {
+	for name, c := range map[string]struct {
+		closed, hangs bool
+		want          time.Duration
+	}{
+		"by itself":           {false, false, time.Second},
+		"hanging":             {false, true, patience},
+		"closed":              {true, false, time.Second},
+		"closed, and hanging": {true, true, patience},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				takes := time.Second
+				if c.hangs {
+					takes = time.Hour
+				}
+				g, ends := begin(takes)
+				start := time.Now()
+				if c.closed {
+					g.Closing()
+					g.Stop()
+				}
+				g.Fail(errDisk)
+				g.Fail(errors.New("and so on"))
+				<-g.Done()
+				if took := time.Since(start); took != c.want {
+					t.Errorf("Done after %v, want %v", took, c.want)
+				}
+				if err := g.Err(); c.closed != (err == nil) || err != nil && err != errDisk {
+					t.Errorf("it ended with %v", err)
+				}
+				if err := g.StopCause(); !errors.Is(err, fault.ErrClosed) || !c.closed && !errors.Is(err, errDisk) {
+					t.Errorf("calls return %v", err)
+				}
+				if ends.Load() != 1 {
+					t.Errorf("%d ends", ends.Load())
+				}
+				time.Sleep(takes) // until what hangs is over
+			})
+		})
+	}
+}
+
+// Something can hang without a fault: whoever waits for Done learns that, too.
+func TestEndHangsWithoutFault(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, _ := begin(time.Hour)
+		start := time.Now()
+		g.Closing()
+		g.Stop()
+		<-g.Done()
+		if took := time.Since(start); took != longPatience || g.Err() != nil {
+			t.Errorf("Done after %v, want %v; Err is %v", took, longPatience, g.Err())
+		}
+		time.Sleep(time.Hour) // until what hangs is over
+	})
+}
+
+// A fault late in the end gives it no more time.
+func TestEndLateFault(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, _ := begin(time.Hour)
+		start := time.Now()
+		g.Closing()
+		g.Stop()
+		time.Sleep(longPatience - time.Second)
+		g.Fail(errDisk)
+		<-g.Done()
+		if took := time.Since(start); took != longPatience {
+			t.Errorf("Done after %v, want %v", took, longPatience)
+		}
+		time.Sleep(time.Hour)
+	})
+}
+
+// The end waits for every goroutine, and none begins once it does.
+func TestWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, _ := begin(0)
+		var running atomic.Int64
+		work := func() {
+			running.Add(1)
+			<-g.Life().Done()
+			time.Sleep(longPatience / 2)
+			running.Add(-1)
+		}
+		g.Go(work)
+		g.GoRaft(work)
+		if !g.Spawn(work) || !g.Offer(work) {
+			t.Error("refused while the node runs")
+		}
+		synctest.Wait()
+		if n := running.Load(); n != 4 {
+			t.Errorf("%d of 4 run", n)
+		}
+		if g.AwaitOffers(time.Second) {
+			t.Error("offers that wait count as answered")
+		}
+		g.Stop()
+		<-g.Done()
+		if n := running.Load(); n != 0 {
+			t.Errorf("%d still run", n)
+		}
+		if g.Spawn(work) || g.Offer(work) {
+			t.Error("a goroutine begins after the end")
+		}
+		if !g.AwaitOffers(time.Second) {
+			t.Error("there are offers after the end")
+		}
+	})
+}
+
+// From Close on nobody brings raft anything, and sessions that end do so because of it.
+func TestClosing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, _ := begin(0)
+		if err := g.LostCause(); !errors.Is(err, fault.ErrSessionExpired) {
+			t.Errorf("a session that ends by itself: %v", err)
+		}
+		g.Closing()
+		if g.Offer(func() {}) {
+			t.Error("an offer is taken after Close")
+		}
+		if err := g.LostCause(); !errors.Is(err, fault.ErrClosed) {
+			t.Errorf("a session that Close ends: %v", err)
+		}
+		g.Stop()
+		<-g.Done()
+	})
+}
+
+func TestPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, _ := begin(0)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		for _, c := range []struct {
+			ctx  context.Context
+			d    time.Duration
+			stop bool
+			want error
+		}{
+			{ctx, time.Second, false, nil},
+			{ctx, time.Minute, false, context.DeadlineExceeded},
+			{t.Context(), time.Minute, true, fault.ErrClosed},
+		} {
+			if c.stop {
+				time.AfterFunc(time.Second, g.Stop)
+			}
+			start := time.Now()
+			if err := g.Pause(c.ctx, c.d); !errors.Is(err, c.want) || time.Since(start) != time.Second {
+				t.Errorf("%v after %v, want %v after 1s", err, time.Since(start), c.want)
+			}
+		}
+		<-g.Done()
+	})
+}
+
+func TestWake(t *testing.T) {
+	c := make(chan struct{}, 1)
+	Wake(c)
+	Wake(c) // does not block
+	<-c
+	if isClosed(c) {
+		t.Error("two values after two calls")
+	}
+}

@@ -1,0 +1,22 @@
+package pace
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/chubbygo/chubby/internal/base/fault"
+)
+
+// Calls that are refused at once reach nothing else that could count them.
+func TestBusyIsCounted(t *testing.T) {
+	var c Calls
+	began := 0
+	for c.Begin() == nil {
+		if began++; began > 10*overloadMax {
+			t.Fatal("nothing is refused")
+		}
+	}
+	if err := c.Begin(); !errors.Is(err, fault.ErrOverloaded) || c.Busy() != 2 {
+		t.Errorf("%v, and %d were refused, want 2", err, c.Busy())
+	}
+}

@@ -1,0 +1,261 @@
+// Package serving has what chubbyhttp and contrib/grpc need to serve requests only in the process
+// that leads an election: a [Gate] for the server's side, and [Watch] for the side that sends.
+//
+// contrib/grpc is a module of its own, and a program can build it with a later version of this
+// package. So the names that it uses must stay compatible.
+package serving
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/protocol/rule"
+)
+
+const (
+	// DrainDefault is how long requests may take after the context of Lead has ended.
+	DrainDefault = 5 * time.Second
+	// WaitersMax bounds the requests that wait at one Gate.
+	WaitersMax = 10_000
+)
+
+// Gate lets requests begin while this process leads, and counts them so that the process gives up
+// its leadership only after the last one. The zero value is ready to use.
+type Gate struct {
+	waiting atomic.Int64
+
+	mu     sync.Mutex
+	term   *Term         // nil while this process does not lead
+	opened chan struct{} // closed when the next term begins; nil if nobody waits for that
+}
+
+// Term is the time in which this process serves under one leadership.
+type Term struct {
+	// Closing ends when the term takes no more requests.
+	Closing context.Context
+	// Over ends with the leadership, or when the time to drain has passed. Requests must end then.
+	Over context.Context
+
+	gate       *Gate
+	leadership *chubby.Leadership
+	sequencer  chubby.Sequencer
+	held       context.Context // the leadership's context
+	idle       chan struct{}   // closed when the term is closed and no request runs
+	left       chan struct{}   // closed when Lead returns
+
+	// Guarded by gate.mu.
+	running int
+	closed  bool
+}
+
+// Want says which leadership a request is meant for. A zero field matches every leadership. Anybody
+// can make up a Want, so it can only have a request refused.
+type Want struct {
+	Cell, Path string
+	Generation uint64           // the leadership must be at least as new
+	Session    chubby.SessionID // tells apart two cells with one name
+}
+
+// WantAnyLeader returns the Want for every leadership at path, in any form that the client takes.
+func WantAnyLeader(client *chubby.Client, path string) Want {
+	// A bad path has no leader, and the watch reports it.
+	clean, _ := rule.CleanPath(path, client.Cell(), rule.Limits{PathBytes: len(path) + 1, Depth: len(path) + 1})
+	return Want{Cell: client.Cell(), Path: clean}
+}
+
+func (t *Term) matches(w Want) bool {
+	return t.sequencer.Generation >= w.Generation &&
+		(w.Cell == "" || w.Cell == t.sequencer.Cell) &&
+		(w.Path == "" || w.Path == t.sequencer.Path) &&
+		(w.Session == 0 || w.Session == t.leadership.Session().ID())
+}
+
+// Lead opens the gate until ctx or l ends, and returns when the last request has left. If requests
+// still run after *drain, Term.Over ends with the cause drained. Lead reads *drain only when ctx
+// has ended, because programs may set it until their first request.
+func (g *Gate) Lead(ctx context.Context, l *chubby.Leadership, drain *time.Duration, drained error) {
+	held := l.Context()
+	over, end := context.WithCancelCause(held)
+	defer end(nil)
+	closing, shut := context.WithCancel(ctx)
+	defer shut()
+	defer context.AfterFunc(held, shut)()
+	t := &Term{
+		Closing:    closing,
+		Over:       over,
+		gate:       g,
+		leadership: l,
+		sequencer:  l.Sequencer(),
+		held:       held,
+		idle:       make(chan struct{}),
+		left:       make(chan struct{}),
+	}
+	g.openTerm(t)
+	defer g.removeTerm(t)
+
+	<-closing.Done()
+	g.closeTerm(t)
+	limit := *drain
+	if limit <= 0 {
+		limit = DrainDefault
+	}
+	select {
+	case <-t.idle:
+	case <-held.Done():
+	case <-time.After(limit):
+		end(drained)
+	}
+	<-t.idle
+}
+
+func (g *Gate) openTerm(t *Term) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.term = t
+	if g.opened != nil {
+		close(g.opened)
+		g.opened = nil
+	}
+}
+
+func (g *Gate) closeTerm(t *Term) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	t.closed = true
+	if t.running == 0 {
+		close(t.idle)
+	}
+}
+
+func (g *Gate) removeTerm(t *Term) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.term == t { // and not another leadership of this process
+		g.term = nil
+	}
+	close(t.left)
+}
+
+// takesRequests is called with gate.mu held. held.Err asks the clock, so a process that was paused
+// begins nothing even if Lead has not noticed yet.
+func (t *Term) takesRequests() bool {
+	return !t.closed && t.held.Err() == nil
+}
+
+// Leads reports whether the gate is open, and returns a channel that is closed when it opens next.
+func (g *Gate) Leads() (open bool, opened <-chan struct{}) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.opened == nil {
+		g.opened = make(chan struct{})
+	}
+	return g.term != nil && g.term.takesRequests(), g.opened
+}
+
+// Enter begins a request, which must end with [Term.Leave]. It returns nil if ctx has ended, or if
+// this process has no leadership that matches want and takes requests.
+func (g *Gate) Enter(ctx context.Context, want Want) *Term {
+	if ctx.Err() != nil {
+		return nil
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	t := g.term
+	if t == nil || !t.matches(want) || !t.takesRequests() {
+		return nil
+	}
+	t.running++
+	return t
+}
+
+// AwaitHandover waits while this process drains a leadership that matches want, or until ctx ends.
+// No other process can lead during that time, so a request gains nothing by an earlier refusal.
+func (g *Gate) AwaitHandover(ctx context.Context, want Want) {
+	g.mu.Lock()
+	t := g.term
+	drains := t != nil && t.closed && t.matches(want)
+	g.mu.Unlock()
+	if !drains || !g.AddWaiter() {
+		return
+	}
+	defer g.RemoveWaiter()
+	select {
+	case <-t.left:
+	case <-t.held.Done():
+	case <-ctx.Done():
+	}
+}
+
+// AddWaiter counts a request that is going to wait. It returns false if too many wait already.
+func (g *Gate) AddWaiter() bool {
+	if g.waiting.Add(1) <= WaitersMax {
+		return true
+	}
+	g.waiting.Add(-1)
+	return false
+}
+
+// RemoveWaiter undoes a successful AddWaiter.
+func (g *Gate) RemoveWaiter() { g.waiting.Add(-1) }
+
+// Leave ends a request that Enter began.
+func (t *Term) Leave() {
+	t.gate.mu.Lock()
+	defer t.gate.mu.Unlock()
+	t.running--
+	if t.closed && t.running == 0 {
+		close(t.idle)
+	}
+}
+
+// Err returns why the requests of this term must end, or nil. It asks the clock, so it can know
+// before Over does.
+func (t *Term) Err() error {
+	if t.held.Err() != nil {
+		return context.Cause(t.held)
+	}
+	return context.Cause(t.Over)
+}
+
+// Context returns the context for a request's handler, which ends with parent and with the term.
+// Call release when the handler has returned.
+func (t *Term) Context(parent context.Context) (ctx context.Context, release func()) {
+	ctx, cancel := context.WithCancelCause(parent)
+	stop := context.AfterFunc(t.Over, func() { cancel(context.Cause(t.Over)) })
+	return termContext{ctx, t, cancel}, func() {
+		stop()
+		cancel(nil)
+	}
+}
+
+// termContext is a context whose Err asks the leadership's clock.
+type termContext struct {
+	context.Context
+	term   *Term
+	cancel context.CancelCauseFunc
+}
+
+type leadershipKey struct{}
+
+func (c termContext) Err() error {
+	if cause := c.term.Err(); cause != nil {
+		c.cancel(cause)
+	}
+	return c.Context.Err()
+}
+
+func (c termContext) Value(key any) any {
+	if key == (leadershipKey{}) {
+		return c.term.leadership
+	}
+	return c.Context.Value(key)
+}
+
+// Leadership returns the leadership of a context that comes from [Term.Context], and otherwise nil.
+func Leadership(ctx context.Context) *chubby.Leadership {
+	l, _ := ctx.Value(leadershipKey{}).(*chubby.Leadership)
+	return l
+}

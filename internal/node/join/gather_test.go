@@ -1,0 +1,201 @@
+package join
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/chubbygo/chubby/internal/node/leadership"
+	"github.com/chubbygo/chubby/internal/storage"
+)
+
+var silence = Heard{Err: errors.New("nobody is there")}
+
+// expects gives the answer of a process that expects three nodes and is in no cell.
+func expects(disk string, change func(*leadership.FoundAnswer)) Heard {
+	return says(disk, func(a *leadership.FoundAnswer) {
+		a.Peers, a.Expect, a.Diskless = nil, 3, true
+		if change != nil {
+			change(a)
+		}
+	})
+}
+
+func saved(l storage.Founding) func(*leadership.FoundAnswer) {
+	return func(a *leadership.FoundAnswer) { a.Holds = &l }
+}
+
+func boundTo(l storage.Founding) func(*leadership.FoundAnswer) {
+	return func(a *leadership.FoundAnswer) { a.Founded = &l }
+}
+
+func runningBy(l storage.Founding) func(*leadership.FoundAnswer) {
+	return func(a *leadership.FoundAnswer) { a.Founded, a.CellID = &l, Seeker{Cell: "c", List: l}.cellID() }
+}
+
+// What a node that expects others does with one round of answers. It is a, unless the case says otherwise.
+func TestGather(t *testing.T) {
+	abc, abd := byList("a.x", "b.x", "c.x"), byList("a.x", "b.x", "d.x")
+	a, b, c := expects("a.x", nil), expects("b.x", nil), expects("c.x", nil)
+	listed, bound := Seeker{List: abc}, Seeker{List: abc, Bound: true}
+	for _, test := range []struct {
+		name  string
+		me    Seeker
+		round []Heard // at 1:1, 2:1 ..., which are all named
+		want  Action
+		text  string // of Why, or the founders' IDs
+	}{
+		{"all are there", Seeker{}, []Heard{a, b, c}, Save, "a b c"},
+		{"more are there than expected", Seeker{}, []Heard{a, b, c, expects("d.x", nil)}, Save, "a b c d"},
+		{"more than get a vote", Seeker{}, []Heard{expects("h.x", nil), a, b, c, expects("d.x", nil), expects("e.x", nil), expects("f.x", nil), expects("g.x", nil)}, Save, "a b c d e f g"},
+		{"and this one gets none", Seeker{ID: "h"}, []Heard{expects("h.x", nil), a, b, c, expects("d.x", nil), expects("e.x", nil), expects("f.x", nil), expects("g.x", nil)}, Wait, "a, b, c, d, e, f, g found the cell, and then take this node in"},
+		{"one is missing", Seeker{}, []Heard{a, b}, Wait, "2 of 3 expected nodes are there: a, b"},
+		{"enough are there, and somebody who is named is silent", Seeker{}, []Heard{a, b, c, silence}, Wait, "4:1: nobody is there"},
+		{"no name tells of this node", Seeker{}, []Heard{expects("d.x", nil), b, c}, Wait, "none of the addresses of Join leads to this node"},
+		{"one has two addresses", Seeker{}, []Heard{a, b, b}, Wait, "2 of 3"},
+		{"two have one ID", Seeker{}, []Heard{a, b, c, expects("b.y", nil)}, Wait, "another node calls itself b"},
+		{"one expects more", Seeker{}, []Heard{a, b, expects("c.x", func(a *leadership.FoundAnswer) { a.Expect = 5 })}, Wait, "it expects 5 nodes, not 3"},
+		{"one has Peers", Seeker{}, []Heard{a, b, c, says("d.x", nil)}, Wait, "Peers must be equal"},
+		{"one is of another cell", Seeker{}, []Heard{a, b, c, expects("d.x", func(a *leadership.FoundAnswer) { a.Cell = "other" })}, Save, "a b c"},
+		{"one only joins", Seeker{}, []Heard{a, b, c, expects("d.x", func(a *leadership.FoundAnswer) { a.JoinOnly = true })}, Save, "a b c"},
+		{"this one only joins", Seeker{JoinOnly: true}, []Heard{a, b, c}, Wait, "opened with JoinOnly"},
+		{"the founder has a list", Seeker{ID: "b"}, []Heard{expects("a.x", saved(abc)), b, c}, Save, "a b c"},
+		{"the founder has none yet", Seeker{ID: "b"}, []Heard{a, b, c}, Wait, "waiting for a"},
+		{"all but one have saved the list", listed, []Heard{a, expects("b.x", saved(abc)), c}, Wait, "waiting for c to take the founding list"},
+		{"all have saved it", listed, []Heard{a, expects("b.x", saved(abc)), expects("c.x", saved(abc))}, Bind, "a b c"},
+		{"somebody is in a cell", Seeker{}, []Heard{a, b, expects("c.x", inCellOf("01"))}, Ask, ""},
+
+		{"all but one are bound", bound, []Heard{a, expects("b.x", boundTo(abc)), expects("c.x", saved(abc))}, Wait, "waits for c"},
+		{"all are bound", bound, []Heard{a, expects("b.x", boundTo(abc)), expects("c.x", boundTo(abc))}, Run, "a b c"},
+		{"raft runs at one", bound, []Heard{a, expects("b.x", runningBy(abc)), silence}, Run, "a b c"},
+		{"a cell runs, and this node has saved a list", listed, []Heard{a, expects("b.x", saved(abc)), expects("d.x", runningBy(abd))}, Renew, ""},
+		{"or is bound to it, as all others are", bound, []Heard{a, expects("b.x", boundTo(abc)), expects("c.x", boundTo(abc)), expects("d.x", runningBy(abd))}, Renew, ""},
+		{"one who was bound is silent", bound, []Heard{a, expects("b.x", boundTo(abc)), silence}, Wait, "waits for c"},
+		{"and no name tells of him any more", bound, []Heard{a, expects("b.x", boundTo(abc))}, Renew, ""},
+		{"another has his address", bound, []Heard{a, expects("b.x", boundTo(abc)), expects("d.x", nil)}, Renew, ""},
+		{"another process has his ID", bound, []Heard{a, silence, expects("c.y", nil)}, Renew, ""},
+	} {
+		me := test.me
+		if me.ID == "" {
+			me.ID = "a"
+		}
+		me.Cell, me.Server, me.Expect = "c", raft.ServerID(me.ID+".x"), 3
+		round := map[string]Heard{"x": silence} // where byList has all
+		for i, h := range test.round {
+			addr := fmt.Sprint(i+1, ":1")
+			me.Join, round[addr] = append(me.Join, addr), h
+		}
+		got := me.Judge(round, 9)
+		text := fmt.Sprint(got.Why)
+		if got.Why == nil {
+			var ids []string
+			for _, s := range got.List.Servers {
+				ids = append(ids, strings.TrimSuffix(string(s.ID), ".x"))
+			}
+			text = strings.Join(ids, " ")
+		}
+		if got.Do != test.want || got.Why == nil && text != test.text || !strings.Contains(text, test.text) {
+			t.Errorf("%s: %d, %q, want %d, %q", test.name, got.Do, text, test.want, test.text)
+		}
+	}
+}
+
+// A new cell is above the clocks of all who found it, because the last one may have been founded by the clock that is ahead. A clock that
+// is far ahead of most is wrong, and would put all later cells below this one.
+func TestEpochOfAllFounders(t *testing.T) {
+	const now, day = 1_800_000_000_000, clockMost
+	for _, c := range []struct{ a, b, c, want uint64 }{
+		{now, now + 5, now + 3, now + 5},
+		{now + 5, now, now + 3, now + 5},
+		{1, now, now + 3, now + 3},                 // nobody has set the founder's
+		{now, now + day + 1, now - 5, now},         // wrong
+		{now + 7*day, now + 5, now, now + 5},       // the founder's own is
+		{now, now + day, now + day - 1, now + day}, // b and c are most
+		{now, 0, 0, now},                           // a release that does not tell
+	} {
+		clock := func(e uint64) func(*leadership.FoundAnswer) { return func(a *leadership.FoundAnswer) { a.Clock = e } }
+		for _, me := range []Seeker{
+			{Expect: 3, Join: []string{"a:1", "b:1", "c:1"}},
+			{Peers: map[string]string{"a": "a:1", "b": "b:1", "c": "c:1"}},
+		} {
+			me.Cell, me.ID, me.Server = "c", "a", "a.x"
+			answer := says
+			if me.Expect > 0 {
+				answer = expects
+			}
+			got := me.Judge(map[string]Heard{"a:1": answer("a.x", nil), "b:1": answer("b.x", clock(c.b)), "c:1": answer("c.x", clock(c.c))}, c.a)
+			if got.Do != Save || got.List.Epoch != c.want {
+				t.Errorf("clocks %d, %d, %d, Expect %d: %d, epoch %d, want %d", c.a, c.b, c.c, me.Expect, got.Do, got.List.Epoch, c.want)
+			}
+		}
+	}
+}
+
+// A member gives its cell up only if most voters have ended for good.
+func TestMajorityGone(t *testing.T) {
+	a, b, c := expects("a.x", inCellOf("01")), expects("b.x", inCellOf("01")), expects("c.x", inCellOf("01"))
+	next := func(disk string) Heard { return expects(disk, nil) }
+	for _, test := range []struct {
+		name   string
+		before []Heard // at addresses that were named a while ago
+		now    []Heard
+		want   bool
+	}{
+		{"all are there", nil, []Heard{a, b, c}, false},
+		{"all are there, and some are named no more", []Heard{b, c}, []Heard{a}, false},
+		{"two are named no more", nil, []Heard{a}, true},
+		{"one is", nil, []Heard{a, b}, false},
+		{"two are silent, and named", nil, []Heard{a, silence, silence}, false},
+		{"two are silent, and were named a while ago", []Heard{silence, silence}, []Heard{a}, false},
+		{"one who is named is silent, and may be either of the two", nil, []Heard{a, silence}, false},
+		{"others have come in their place", nil, []Heard{a, next("d.x"), next("e.x")}, true},
+		{"two were started again", nil, []Heard{a, next("b.y"), next("c.y")}, true},
+		{"while somebody else is silent", nil, []Heard{a, next("b.y"), next("c.y"), silence}, true},
+		{"one was, and the other is silent", nil, []Heard{a, next("b.y"), silence}, false},
+		{"nodes of another cell have their IDs", nil, []Heard{a, silence, expects("b.y", func(a *leadership.FoundAnswer) { a.Cell = "other" }), expects("c.y", func(a *leadership.FoundAnswer) { a.Cell = "other" })}, false},
+		{"no name tells of this node", nil, []Heard{next("d.x"), next("e.x")}, false},
+		{"nor has one since a while", []Heard{a}, []Heard{next("d.x")}, false},
+	} {
+		me := Seeker{Cell: "c", ID: "a", Server: "a.x", Expect: 3, Bound: true, List: byList("a.x", "b.x", "c.x")}
+		round := map[string]Heard{"x": silence} // where byList has all
+		for i, h := range slices.Concat(test.before, test.now) {
+			addr := fmt.Sprint(i, ":1")
+			me.Join, round[addr] = append(me.Join, addr), h
+		}
+		if got := me.majorityGone(me.Join[len(test.before):], round); got != test.want {
+			t.Errorf("%s: %v", test.name, got)
+		}
+	}
+}
+
+// Of two cells the one with the smaller epoch ends, and never both.
+func TestLaterCell(t *testing.T) {
+	in := func(cell string, epoch uint64, led bool) Heard {
+		return expects("d.x", func(a *leadership.FoundAnswer) { a.CellID, a.Epoch, a.Led = cell, epoch, led })
+	}
+	other := in("02", 8, true)
+	other.Cell = "other"
+	for _, test := range []struct {
+		name  string
+		there Heard
+		want  string
+	}{
+		{"a later one", in("02", 8, true), "d:1"},
+		{"an earlier one", in("02", 6, true), ""},
+		{"its own", in("01", 7, true), ""},
+		{"a later one without a leader", in("02", 8, false), ""},
+		{"a later one of another name", other, ""},
+		{"two of one moment", in("02", 7, true), "d:1"},
+		{"and from the other side", in("00", 7, true), ""},
+		{"nobody", silence, ""},
+	} {
+		me := Seeker{Cell: "c", ID: "a", Server: "a.x", Expect: 3, Join: []string{"d:1"}}
+		if got := me.laterCell("01", 7, map[string]Heard{"d:1": test.there}); got != test.want {
+			t.Errorf("%s: %q, want %q", test.name, got, test.want)
+		}
+	}
+}

@@ -1,0 +1,526 @@
+package join
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/base/life"
+	"github.com/chubbygo/chubby/internal/node/leadership"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/storage"
+	"github.com/chubbygo/chubby/internal/transport"
+)
+
+// town is a network of registrars in memory: each is at "id:1".
+type town struct {
+	mu      sync.Mutex
+	nodes   map[string]*node // by address
+	unnamed error            // why names cannot be looked up
+	lookups int
+}
+
+// node is a registrar with all that it has to do with. It is also its disk and its part in the cell.
+type node struct {
+	*Registrar
+	town *town
+	addr string
+
+	mu     sync.Mutex
+	id     storage.Identity
+	list   storage.Founding
+	held   storage.Founding
+	bound  bool
+	drawn  int // incarnations
+	cellID wire.CellID
+	conf   []raft.Server
+	lead   raft.ServerID
+	heard  time.Time
+	left   bool
+	early  bool // conf is not committed yet
+	asked  []wire.MemberCall
+	says   func(*wire.MemberCall) (*wire.MemberAnswer, error) // of a leader
+}
+
+// open makes a node whose life ends with the test.
+func (w *town) open(t *testing.T, c Config) *node {
+	t.Helper()
+	n := &node{town: w, addr: c.ID + ":1", id: storage.Identity{ID: c.ID, Cell: "c", Incarnation: "x"}}
+	c.Cell, c.Listen = "c", n.addr
+	c.HeartbeatTimeout, c.StartInterval = 200*time.Millisecond, 200*time.Millisecond
+	c.Epoch = func() uint64 { return 7 }
+	c.Logger = slog.New(slog.DiscardHandler)
+	c.Life = life.New(c.Logger, func() {})
+	c.Start = func(cell [16]byte, _ uint64) error {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.cellID = cell
+		return nil
+	}
+	c.Leave = func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.left = true
+	}
+	n.Registrar = New(c)
+	n.disk, n.net, n.cell = n, n, n
+	n.resolver = &resolver{names: c.Join, memory: max(c.Patience, toldFor), life: c.Life, resolve: n.Resolve}
+	w.mu.Lock()
+	if w.nodes == nil {
+		w.nodes = make(map[string]*node)
+	}
+	w.nodes[n.addr] = n
+	w.mu.Unlock()
+	t.Cleanup(func() {
+		c.Life.Cancel()
+		c.Life.Wait()
+	})
+	return n
+}
+
+func (w *town) at(addr string) *node {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.nodes[addr]
+}
+
+func (w *town) leave(addr string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	delete(w.nodes, addr)
+}
+
+func (n *node) Addr() string           { return n.addr }
+func (n *node) Silence() time.Duration { return time.Second }
+func (n *node) CellID() wire.CellID {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.cellID
+}
+
+func (n *node) Resolve(_ context.Context, addr string) ([]string, error) {
+	n.town.mu.Lock()
+	defer n.town.mu.Unlock()
+	n.town.lookups++
+	return []string{addr}, n.town.unnamed
+}
+
+func (n *node) CallAddr(ctx context.Context, addr string, k wire.Kind, b []byte) (transport.PeerInfo, []byte, error) {
+	other := n.town.at(addr)
+	if other == nil {
+		return transport.PeerInfo{}, nil, errors.New("nobody is there")
+	}
+	from := transport.PeerInfo{Server: n.server(), ID: n.c.ID}
+	if k == wire.KindFound {
+		b, err := other.answer(ctx, from, b)
+		return transport.PeerInfo{}, b, err
+	}
+	q, err := wire.KindAsk.ParseMemberCall(b)
+	if err != nil {
+		return transport.PeerInfo{}, nil, err
+	}
+	a, err := other.AskOnce(ctx, &q)
+	if err != nil {
+		return transport.PeerInfo{}, nil, err
+	}
+	return transport.PeerInfo{}, wire.KindAsk.AppendMemberAnswer(nil, a), nil
+}
+
+func (n *node) Identity() storage.Identity {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.id
+}
+
+func (n *node) Founding() (storage.Founding, bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.list, n.list.Epoch != 0
+}
+
+func (n *node) Takers() []raft.Server { return nil }
+
+func (n *node) SavedList() (storage.Founding, bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.held, n.bound
+}
+
+func (n *node) SaveList(f storage.Founding, bound bool) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.held, n.bound = f, bound
+	return nil
+}
+
+func (n *node) Renew() error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.drawn++
+	n.held, n.bound, n.id.Incarnation = storage.Founding{}, false, fmt.Sprint("x", n.drawn)
+	return nil
+}
+
+func (n *node) Found(f storage.Founding) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.list, n.held, n.bound, n.id.Epoch = f, storage.Founding{}, false, f.Epoch
+	return nil
+}
+
+func (n *node) Joined(j storage.Joining) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.id.Epoch, n.id.CellID, n.id.Joined, n.id.Wish = j.Epoch, j.CellID, true, j.Wish
+	return nil
+}
+
+func (n *node) Granted() error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.id.Wish = false
+	return nil
+}
+
+func (n *node) Removed() error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.id.Removed = true
+	return nil
+}
+
+func (n *node) running() bool              { return n.CellID() != (wire.CellID{}) }
+func (n *node) Leads() bool                { return n.leader() == n.server() }
+func (n *node) CallTimeout() time.Duration { return time.Second }
+func (n *node) leader() raft.ServerID {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.lead
+}
+
+func (n *node) lastContact() time.Time {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.heard
+}
+
+func (n *node) Configuration() raft.Configuration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return raft.Configuration{Servers: n.conf}
+}
+
+func (n *node) votes(id raft.ServerID) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	s, ok := leadership.FindServer(raft.Configuration{Servers: n.conf}, id)
+	return ok && s.Suffrage == raft.Voter && !n.early
+}
+
+func (n *node) Serve(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, bool, error) {
+	if !n.Leads() {
+		return nil, false, nil
+	}
+	a, err := n.AskOnce(ctx, q)
+	return a, true, err
+}
+
+// AskOnce notes what the cell leader is asked, and answers as that.
+func (n *node) AskOnce(_ context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.asked = append(n.asked, *q)
+	if n.says == nil {
+		return nil, fault.ErrNoLeader
+	}
+	return n.says(q)
+}
+
+// ops gives what the node was asked, and forgets it.
+func (n *node) ops() (ops []wire.MemberOp) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, q := range n.asked {
+		ops = append(ops, q.Op)
+	}
+	n.asked = nil
+	return ops
+}
+
+// As long as the name service fails, a name may lead to this node and stand for others too, who are in a cell.
+func TestFoundsNothingBesideUnknownNames(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &town{unnamed: errors.New("server misbehaving")}
+		n := w.open(t, Config{ID: "a", Join: []string{"a:1"}, Expect: 1})
+		if err := n.Enter(); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if why := n.Obstacle(); n.running() || why == nil || !strings.Contains(why.Error(), "misbehaving") {
+			t.Errorf("it runs: %v, and waits because of %v", n.running(), why)
+		}
+		w.mu.Lock()
+		w.unnamed = nil
+		w.mu.Unlock()
+		time.Sleep(10 * time.Second)
+		if !n.running() {
+			t.Errorf("it still waits: %v", n.Obstacle())
+		}
+	})
+}
+
+// Three nodes found one cell, whichever comes first, as soon as all are there.
+func TestFound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := new(town)
+		peers := map[string]string{"a": "a:1", "b": "b:1", "c": "c:1"}
+		var nodes []*node
+		for i, id := range []string{"c", "a", "b"} {
+			n := w.open(t, Config{ID: id, Peers: peers})
+			if err := n.Enter(); err != nil {
+				t.Fatal(err)
+			}
+			nodes = append(nodes, n)
+			time.Sleep(10 * time.Second)
+			if n.running() != (i == 2) {
+				t.Errorf("%s runs: %v, when %d nodes are up: %v", id, n.running(), i+1, n.Obstacle())
+			}
+		}
+		if err := nodes[0].Obstacle(); err != nil {
+			t.Errorf("still in the way: %v", err)
+		}
+		for _, n := range nodes {
+			<-n.Decided()
+			if n.CellID() != nodes[0].CellID() || len(n.list.Servers) != 3 {
+				t.Errorf("%s is in cell %x with %v, %s in %x", n.c.ID, n.CellID(), n.list.Servers, nodes[0].c.ID, nodes[0].CellID())
+			}
+		}
+	})
+}
+
+// A node whose addresses lead to two cells joins neither, and says which they are; when one has gone it joins the other.
+func TestJoinRefusesTwoCells(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := new(town)
+		for _, id := range []string{"a", "b"} { // each alone
+			n := w.open(t, Config{ID: id})
+			if err := n.Enter(); err != nil {
+				t.Fatal(err)
+			}
+			n.says = func(*wire.MemberCall) (*wire.MemberAnswer, error) {
+				return &wire.MemberAnswer{State: wire.MemberNonvoter, Cell: n.cellID, Epoch: 7, Servers: []wire.MemberServer{{Server: id + ".x", Addr: n.addr, Voter: true}}}, nil
+			}
+		}
+		n := w.open(t, Config{ID: "n", Join: []string{"gone:1", "b:1", "a:1"}})
+		if err := n.Enter(); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		err := n.Obstacle()
+		if n.running() || !errors.Is(err, fault.ErrWrongCell) {
+			t.Fatalf("runs: %v, in its way: %v", n.running(), err)
+		}
+		for _, id := range []string{"a", "b"} {
+			if want := fmt.Sprintf("%s:1 is in cell %x", id, w.at(id+":1").CellID()); !strings.Contains(err.Error(), want) {
+				t.Errorf("%q does not say %q", err, want)
+			}
+		}
+		w.leave("b:1")
+		time.Sleep(2 * IntervalMax)
+		if n.CellID() != w.at("a:1").CellID() {
+			t.Errorf("it is in cell %x, in its way: %v", n.CellID(), n.Obstacle())
+		}
+	})
+}
+
+// A node that comes with a new disk to a cell that was founded with its old one asks to be taken in, and tells what the leader says
+// to that.
+func TestFoundedWithoutThisDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := new(town)
+		a := w.open(t, Config{ID: "a"})
+		a.list = storage.Founding{Epoch: 7, Servers: []raft.Server{{ID: "a.x"}, {ID: "n.old"}}}
+		a.says = func(*wire.MemberCall) (*wire.MemberAnswer, error) {
+			return nil, errors.New("the old disk was silent for 4 of 5 minutes")
+		}
+		if err := a.Enter(); err != nil {
+			t.Fatal(err)
+		}
+		n := w.open(t, Config{ID: "n", Peers: map[string]string{"a": "a:1", "n": "n:1"}})
+		if err := n.Enter(); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if err := n.Obstacle(); err == nil || !strings.Contains(err.Error(), "4 of 5 minutes") || n.running() {
+			t.Errorf("%v, runs: %v", err, n.running())
+		}
+		if ops := a.ops(); len(ops) == 0 || ops[0] != wire.MemberAdd {
+			t.Errorf("it asks for %v", ops)
+		}
+	})
+}
+
+// inCell is a node of a cell that a leads, as raft sees it.
+func inCell(t *testing.T, w *town, suffrage raft.ServerSuffrage, wish bool) (n, lead *node) {
+	t.Helper()
+	lead = w.open(t, Config{ID: "a"})
+	n = w.open(t, Config{ID: "n"})
+	n.id.Joined, n.id.CellID, n.id.Epoch, n.id.Wish = true, wire.CellID{1}, 7, wish
+	n.conf = []raft.Server{{ID: "a.x", Address: "a:1"}, {ID: "n.x", Address: "n:1", Suffrage: suffrage}}
+	n.heard, n.lead = time.Now().Add(time.Hour), "a.x"
+	if err := n.Enter(); err != nil {
+		t.Fatal(err)
+	}
+	return n, lead
+}
+
+// What a node asks for depends on how it stands.
+func TestKeep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, lead := inCell(t, new(town), raft.Voter, true)
+		time.Sleep(time.Minute)
+		if ops := append(n.ops(), lead.ops()...); ops != nil || n.Identity().Wish {
+			t.Errorf("a voter asks for %v, wants a vote: %v", ops, n.Identity().Wish)
+		}
+		n.call()
+		time.Sleep(time.Second)
+		if ops := lead.ops(); !slices.Contains(ops, wire.MemberAnnounce) {
+			t.Errorf("when a stranger comes it asks for %v", ops)
+		}
+	})
+	synctest.Test(t, func(t *testing.T) {
+		n, _ := inCell(t, new(town), raft.Nonvoter, true)
+		time.Sleep(time.Second)
+		if ops := n.ops(); len(ops) == 0 || ops[0] != wire.MemberAdd {
+			t.Errorf("one that wants a vote asks for %v", ops)
+		}
+	})
+}
+
+// A vote that a leader could not commit is taken back by the next one, and the node asks for it again.
+func TestKeepLosesVote(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, _ := inCell(t, new(town), raft.Nonvoter, true)
+		set := func(suffrage raft.ServerSuffrage, early bool) {
+			n.mu.Lock()
+			defer n.mu.Unlock()
+			n.conf = slices.Clone(n.conf)
+			n.conf[1].Suffrage, n.early, n.asked = suffrage, early, nil
+		}
+		set(raft.Voter, true)
+		time.Sleep(time.Minute)
+		set(raft.Nonvoter, false)
+		time.Sleep(time.Minute)
+		if ops := n.ops(); !slices.Contains(ops, wire.MemberAdd) {
+			t.Errorf("it asks for %v", ops)
+		}
+	})
+}
+
+// A node leaves by the word of the leader and by no other, and its disk knows first.
+func TestRemoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, lead := inCell(t, new(town), raft.Voter, false)
+		left := func() bool {
+			n.mu.Lock()
+			defer n.mu.Unlock()
+			return n.left
+		}
+		n.mu.Lock()
+		n.conf = n.conf[:1] // by its own log it is no member
+		n.mu.Unlock()
+		time.Sleep(time.Minute)
+		if left() || n.Identity().Removed {
+			t.Fatal("it left though nobody said so")
+		}
+		lead.mu.Lock()
+		lead.says = func(*wire.MemberCall) (*wire.MemberAnswer, error) {
+			return &wire.MemberAnswer{State: wire.MemberRemoved, Servers: []wire.MemberServer{{Server: "a.x", Leader: true}}}, nil
+		}
+		lead.mu.Unlock()
+		time.Sleep(time.Minute)
+		if !left() || !n.Identity().Removed || n.LastLeader() != "a.x" {
+			t.Errorf("left: %v, the disk knows: %v, the last leader: %q", left(), n.Identity().Removed, n.LastLeader())
+		}
+	})
+}
+
+// Who may speak raft to a node, and by which name.
+func TestAdmit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, _ := inCell(t, new(town), raft.Voter, false)
+		member, stranger := transport.PeerInfo{Server: "a.x"}, transport.PeerInfo{Server: "z.x"}
+		for _, c := range []struct {
+			name    string
+			from    transport.PeerInfo
+			p       wire.Purpose
+			led, ok bool
+		}{
+			{"a member", member, wire.Append, true, true},
+			{"a stranger", stranger, wire.Control, true, false},
+			{"a stranger who asks", stranger, wire.Found, true, true},
+			{"a candidate while nobody leads", stranger, wire.Control, false, true},
+			{"a stranger's entries while nobody leads", stranger, wire.Append, false, false},
+		} {
+			n.mu.Lock()
+			n.heard = time.Time{}
+			if c.led {
+				n.heard = time.Now()
+			}
+			n.mu.Unlock()
+			if err := n.Authorize(c.from, c.p); (err == nil) != c.ok || err != nil && !errors.Is(err, fault.ErrPermission) {
+				t.Errorf("%s: %v", c.name, err)
+			}
+		}
+		for candidate, want := range map[raft.ServerID]raft.ServerID{"n.x": "n.x", "z.x": "a.x"} {
+			if got := n.Vouch(candidate); got != want {
+				t.Errorf("%s counts as %s, want %s", candidate, got, want)
+			}
+		}
+	})
+}
+
+func TestAddresses(t *testing.T) {
+	n := new(town).open(t, Config{ID: "n", Peers: map[string]string{"n": "n:1", "a": "a:1"}, Join: []string{"j:1", "a:1"}})
+	n.learn([]raft.Server{{ID: "a.x", Address: "a:3"}})
+	if got := n.Addresses("a.x", "a:2"); !slices.Equal(got, []string{"a:1", "a:2", "a:3", "j:1"}) {
+		t.Errorf("a may be at %v", got)
+	}
+	n.conf = []raft.Server{{ID: "b.x", Address: "b:1"}, {ID: "a.x", Address: "a:2"}, {ID: "n.x", Address: "n:1"}}
+	n.lead = "a.x"
+	if got := n.memberAddrs(); got[0] != "a:1" || !slices.Contains(got, "b:1") || slices.Contains(got, "n:1") {
+		t.Errorf("members may be at %v", got)
+	}
+}
+
+// What this node says of its own address is what others can dial.
+func TestOwnAddr(t *testing.T) {
+	for _, c := range []struct {
+		listen, advertise, peer string
+		addr, want              string
+	}{
+		{"", "", "", "a.x", ""},
+		{"h:1", "", "", "h:1", "h:1"},
+		{":1", "", "", "[::]:1", ""},
+		{"0.0.0.0:1", "", "name:1", "0.0.0.0:1", "name:1"},
+		{"10.0.0.1:1", "", "name:1", "10.0.0.1:1", "name:1"},
+		{"10.0.0.1:2", "", "name:1", "10.0.0.1:2", "10.0.0.1:2"},
+		{":2", "b:3", "name:3", "b:3", "b:3"},
+	} {
+		r := New(Config{ID: "a", Listen: c.listen, Advertise: c.advertise, Peers: map[string]string{"a": c.peer}})
+		r.net = &node{addr: c.addr}
+		if got := r.ownAddr(); got != c.want {
+			t.Errorf("%+v: %q", c, got)
+		}
+	}
+}

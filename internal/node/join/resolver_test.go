@@ -1,0 +1,106 @@
+package join
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/base/life"
+)
+
+// A name service that takes its time keeps nobody waiting for longer than he wants, and is asked one thing at a time. Addresses count for
+// some seconds after the last answer that had them, and are remembered for longer.
+func TestResolver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var asked atomic.Int64
+		takes := 10 * time.Second
+		answer, fails := []string{"a:1", "b:1"}, error(nil)
+		g := &resolver{names: []string{"all:1"}, memory: 30 * time.Second, life: life.New(slog.New(slog.DiscardHandler), func() {})}
+		g.resolve = func(context.Context, string) ([]string, error) {
+			asked.Add(1)
+			time.Sleep(takes)
+			return answer, fails
+		}
+		look := func(most time.Duration) (took time.Duration) {
+			began := time.Now()
+			g.look(most)
+			return time.Since(began)
+		}
+		want := func(when string, known ...string) {
+			t.Helper()
+			if got := g.known(); !slices.Equal(got, known) {
+				t.Errorf("%s: %v, want %v", when, got, known)
+			}
+		}
+		for range 3 {
+			if took := look(time.Second); took != time.Second {
+				t.Errorf("it waits for %v", took)
+			}
+		}
+		if want("not answered yet", "all:1"); asked.Load() != 1 || g.lacks("all:1") == nil {
+			t.Errorf("%d questions", asked.Load())
+		}
+		look(time.Minute)
+		want("answered", "a:1", "b:1")
+		takes, answer = 0, []string{"b:1", "c:1"}
+		time.Sleep(3 * time.Second)
+		look(time.Second)
+		want("part of them", "a:1", "b:1", "c:1")
+		time.Sleep(3 * time.Second)
+		look(time.Second)
+		want("a has gone", "b:1", "c:1")
+		if lately, all := g.lately(); !slices.Equal(lately, []string{"a:1", "b:1", "c:1"}) || !all {
+			t.Errorf("lately %v, all: %v", lately, all)
+		}
+		answer, fails = nil, errors.New("no answer")
+		look(time.Second)
+		want("the name service fails", "all:1", "b:1", "c:1")
+		if _, all := g.lately(); all || !errors.Is(g.lacks("all:1"), fails) {
+			t.Errorf("all: %v, lacks: %v", all, g.lacks("all:1"))
+		}
+		g.life.Cancel()
+		g.life.Wait()
+	})
+}
+
+// Others who stand differently each time that they ask do not make a node ask around as fast as it can.
+func TestRoundsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := new(town)
+		n := w.open(t, Config{ID: "a", Join: []string{"a:1"}, Expect: 2})
+		if err := n.Enter(); err != nil {
+			t.Fatal(err)
+		}
+		for i := range 1000 {
+			n.hint("b", []byte{byte(i)})
+			time.Sleep(time.Millisecond)
+		}
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if w.lookups > roundsMost+1 {
+			t.Errorf("%d rounds in a second", w.lookups)
+		}
+	})
+}
+
+// Nodes without Expect look no names up, and know nothing of their own address.
+func TestOnlyExpectLooksUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := new(town)
+		for _, id := range []string{"a", "b"} {
+			n := w.open(t, Config{ID: id, Peers: map[string]string{"a": "a:1", "b": "b:1"}, Join: []string{"all:1"}})
+			if err := n.Enter(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(time.Minute)
+		if n := w.at("a:1"); w.lookups != 0 || n.Registrar.mu.own != "" || !n.running() {
+			t.Errorf("%d lookups, address %q, runs: %v", w.lookups, n.Registrar.mu.own, n.running())
+		}
+	})
+}

@@ -1,0 +1,341 @@
+package leadership
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/chubbygo/chubby/internal/base/life"
+	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/node/audit"
+	"github.com/chubbygo/chubby/internal/protocol/readlease"
+	"github.com/chubbygo/chubby/internal/protocol/rule"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/protocol/witness"
+	"github.com/chubbygo/chubby/internal/state"
+	"github.com/chubbygo/chubby/internal/state/command"
+	"github.com/chubbygo/chubby/internal/transport"
+)
+
+// bench is a cell with no more than a term needs: raft in memory, the state machine, and a log that takes one command at a
+// time. A test begins a term, and it ends when raft does not lead any more.
+type bench struct {
+	t     *testing.T
+	nodes []*testNode
+}
+
+// testNode is a member of it. It is its own raft.FSM, Log and Peers.
+type testNode struct {
+	*Node
+	bench   *bench
+	inmem   *raft.InmemTransport
+	clock   *hook.JumpClock
+	machine *state.Machine
+	root    atomic.Pointer[state.State]
+	term    atomic.Pointer[Term]
+	room    atomic.Int32
+	stalled atomic.Bool
+	slow    atomic.Int64 // nanoseconds that a decision takes
+	late    atomic.Int64 // nanoseconds that a voter's answer takes, and then the wait for an index
+	ids     atomic.Uint64
+
+	mu     sync.Mutex
+	paused chan struct{} // closed when the log goes on; nil = it does
+	cut    time.Time     // from then on nobody hears it; zero = all do
+}
+
+const (
+	testHeartbeat = 200 * time.Millisecond
+	sessionLease  = 12 * time.Second
+)
+
+// inCell runs f in a bubble on a cell of n; lead is its leader, in its first term.
+func inCell(t *testing.T, n int, f func(t *testing.T, b *bench, lead *testNode)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		b := &bench{t: t}
+		var list raft.Configuration
+		for i := range n {
+			id := raft.ServerID(fmt.Sprintf("n%d.x", i))
+			list.Servers = append(list.Servers, raft.Server{ID: id, Address: raft.ServerAddress(id)})
+		}
+		for _, s := range list.Servers {
+			b.open(s.ID, list)
+		}
+		f(t, b, b.lead())
+	})
+}
+
+func (b *bench) open(id raft.ServerID, list raft.Configuration) {
+	s := &testNode{bench: b, clock: &hook.JumpClock{Clock: hook.TimeClock()}, machine: state.NewMachine(state.New("local", 1))}
+	s.room.Store(int32(wire.RoomEnough))
+	s.root.Store(s.machine.State())
+	_, s.inmem = raft.NewInmemTransport(raft.ServerAddress(id))
+	for _, other := range b.nodes {
+		s.inmem.Connect(other.inmem.LocalAddr(), other.inmem)
+		other.inmem.Connect(s.inmem.LocalAddr(), s.inmem)
+	}
+	c := raft.DefaultConfig()
+	c.LocalID, c.LogOutput, c.LogLevel = id, io.Discard, "OFF"
+	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout, c.CommitTimeout = testHeartbeat, testHeartbeat, testHeartbeat/2, testHeartbeat/4
+	store := raft.NewInmemStore()
+	if err := raft.BootstrapCluster(c, store, store, raft.NewInmemSnapshotStore(), s.inmem, list); err != nil {
+		b.t.Fatal(err)
+	}
+	r, err := raft.NewRaft(c, s, store, store, raft.NewInmemSnapshotStore(), s.inmem)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	log := slog.New(slog.DiscardHandler)
+	s.Node = &Node{
+		Group: life.New(log, func() {}), Server: id, Cell: "local", Level: 1,
+		HeartbeatTimeout: testHeartbeat, ElectionTimeout: testHeartbeat, CallTimeout: 5 * time.Second,
+		Limits: rule.Limits{Entries: 100, Children: 50, TotalBytes: 1 << 20, Sessions: 100, Waiters: 100},
+		Clock:  s.clock, Logger: log, Raft: r, Peers: s, Log: s, Marks: new(audit.Marks), ReadLease: readlease.New(s.clock),
+		AwaitFuture: func(f raft.Future) error { return f.Error() }, Root: s.root.Load, At: s.at, Led: func(time.Duration) {},
+		Room: func() wire.Room { return wire.Room(s.room.Load()) }, Refused: func() {}, Stalled: s.stalled.Load, Leaves: func(raft.ServerID) bool { return false },
+	}
+	b.nodes = append(b.nodes, s)
+	b.t.Cleanup(func() {
+		if t := s.term.Load(); t != nil {
+			t.End()
+		}
+		if err := r.Shutdown().Error(); err != nil {
+			b.t.Error(err)
+		}
+		s.Cancel()
+		s.Wait()
+	})
+}
+
+// lead waits for a leader and begins its term.
+func (b *bench) lead() *testNode {
+	for {
+		for _, s := range b.nodes {
+			if s.Raft.State() == raft.Leader && s.cutAt().IsZero() {
+				t := New(s.Node, s.Raft.CurrentTerm())
+				s.term.Store(t)
+				begun := make(chan *Term, 1)
+				t.Begin(begun)
+				<-begun
+				s.Go(func() {
+					for {
+						select {
+						case leads := <-s.Raft.LeaderCh():
+							if !leads {
+								t.End()
+								return
+							}
+						case <-t.ctx.Done():
+							return
+						}
+					}
+				})
+				return s
+			}
+		}
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// The state machine.
+
+func (s *testNode) Apply(l *raft.Log) any { return s.ApplyBatch([]*raft.Log{l})[0] }
+
+func (s *testNode) ApplyBatch(logs []*raft.Log) []any {
+	out := make([]any, len(logs))
+	for i, l := range logs {
+		if l.Type != raft.LogCommand {
+			s.machine.Advance(l.Index, l.Term)
+			continue
+		}
+		r, err := s.machine.Apply(l.Index, l.Term, l.Data)
+		if err != nil {
+			s.bench.t.Error(err)
+		}
+		out[i] = r
+	}
+	root, events := s.machine.Publish()
+	s.root.Store(root)
+	if t := s.term.Load(); t != nil && len(events) > 0 {
+		t.Happened(root, events)
+	}
+	return out
+}
+
+func (s *testNode) Snapshot() (raft.FSMSnapshot, error) { return nil, errors.New("none") }
+func (s *testNode) Restore(io.ReadCloser) error         { return errors.New("none") }
+
+func (s *testNode) at(ctx context.Context, index uint64) (*state.State, error) {
+	time.Sleep(time.Duration(s.late.Load()))
+	for s.root.Load().Index() < index {
+		if err := s.Node.Pause(ctx, time.Millisecond); err != nil {
+			return nil, err
+		}
+	}
+	return s.root.Load(), nil
+}
+
+// The log.
+
+func (s *testNode) do(c *command.Command) (command.Result, error) {
+	f := s.Raft.Apply(command.Append(nil, c), 0)
+	if err := f.Error(); err != nil {
+		return command.Result{}, err
+	}
+	return f.Response().(command.Result), nil
+}
+
+func (s *testNode) Offer(_ uint64, c *command.Command) bool {
+	_, err := s.do(c)
+	return err == nil
+}
+
+func (s *testNode) Decide(ctx context.Context, c *command.Command) bool {
+	s.mu.Lock()
+	paused := s.paused
+	s.mu.Unlock()
+	if paused != nil {
+		select {
+		case <-paused:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	time.Sleep(time.Duration(s.slow.Load()))
+	_, err := s.do(c)
+	return err == nil
+}
+
+func (s *testNode) Pause(on bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case on && s.paused == nil:
+		s.paused = make(chan struct{})
+	case !on && s.paused != nil:
+		close(s.paused)
+		s.paused = nil
+	}
+}
+
+func (s *testNode) Resume([]Admission) {}
+func (s *testNode) Wake()              {}
+func (s *testNode) Idle() bool         { return true }
+
+// The other members.
+
+// partition cuts a member off, or joins it to the others again.
+func (s *testNode) partition(off bool) {
+	for _, other := range s.bench.nodes {
+		switch {
+		case other == s:
+		case off:
+			s.inmem.Disconnect(other.inmem.LocalAddr())
+			other.inmem.Disconnect(s.inmem.LocalAddr())
+		default:
+			s.inmem.Connect(other.inmem.LocalAddr(), other.inmem)
+			other.inmem.Connect(s.inmem.LocalAddr(), s.inmem)
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.cut = (time.Time{}); off {
+		s.cut = time.Now()
+	}
+}
+
+func (s *testNode) cutAt() time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.cut
+}
+
+func (s *testNode) other(id raft.ServerID) (o *testNode, cut time.Time) {
+	for _, o = range s.bench.nodes {
+		if o.Server == id {
+			if cut = s.cutAt(); cut.IsZero() {
+				cut = o.cutAt()
+			}
+			return o, cut
+		}
+	}
+	return nil, time.Time{}
+}
+
+func (s *testNode) Call(ctx context.Context, to raft.ServerID, k wire.Kind, payload []byte) ([]byte, error) {
+	o, cut := s.other(to)
+	time.Sleep(time.Duration(s.late.Load()))
+	switch {
+	case o == nil:
+		return nil, transport.ErrNotSent
+	case !cut.IsZero():
+		<-ctx.Done()
+		return nil, ctx.Err()
+	case k == wire.KindReadLease:
+		return AnswerReadLease(o.Raft, o.ReadLease, wire.RoomEnough, payload)
+	case k == wire.KindConfirm:
+		return AnswerConfirm(o.Raft, wire.Room(o.room.Load()), payload)
+	}
+	return nil, transport.ErrNoHandler
+}
+
+func (s *testNode) CallAddr(context.Context, string, wire.Kind, []byte) (transport.PeerInfo, []byte, error) {
+	return transport.PeerInfo{}, nil, transport.ErrNotSent
+}
+
+func (s *testNode) Matched(id raft.ServerID) (uint64, time.Duration, bool) {
+	o, cut := s.other(id)
+	switch {
+	case o == nil:
+		return 0, 0, false
+	case !cut.IsZero():
+		return 0, time.Since(cut), true
+	}
+	return o.Raft.LastIndex(), 0, true
+}
+
+func (s *testNode) Progress(raft.ServerID) (witness.Progress, time.Duration) {
+	return witness.Progress{}, 0
+}
+func (s *testNode) Level(raft.ServerID) uint32                     { return 1 }
+func (s *testNode) CellID() wire.CellID                            { return wire.CellID{1} }
+func (s *testNode) Silence() time.Duration                         { return 3 * testHeartbeat }
+func (s *testNode) AwaitRaft(context.Context, raft.ServerID) error { return nil }
+
+// Sessions.
+
+// session opens one that nobody renews.
+func (s *testNode) session(lease time.Duration, caching bool) uint64 {
+	t := s.bench.t
+	t.Helper()
+	slot, err := s.do(&command.Command{Kind: command.KindAssignSlot, Node: string(s.Server)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	id := s.ids.Add(1)<<16 | uint64(slot.Slot)
+	c := &command.Command{
+		Kind: command.KindOpenSession, Session: id, Slot: slot.Slot, Node: string(s.Server), Principal: "n0",
+		Lease: uint64(lease / time.Millisecond), Caching: caching,
+	}
+	binary.LittleEndian.PutUint64(c.Nonce[:], id)
+	if r, err := s.do(c); err != nil || r.Code != command.OK {
+		t.Fatal(r, err)
+	}
+	return id
+}
+
+func (s *testNode) lives(session uint64) bool {
+	_, live := s.root.Load().Session(session)
+	return live
+}

@@ -1,0 +1,158 @@
+package leadership
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/chubbygo/chubby/internal/protocol/readlease"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/state/command"
+	"github.com/chubbygo/chubby/internal/transport"
+)
+
+// Without a confirm round that ends well after its receipt no call is granted anything.
+func TestCacheGrantIsConfirmed(t *testing.T) {
+	inCell(t, 1, func(t *testing.T, b *bench, lead *testNode) {
+		term, session := lead.term.Load(), lead.session(sessionLease, true)
+		ask := func(k wire.Kind) error {
+			_, err := term.Cache(t.Context(), "n0", k, &wire.CacheCall{Session: session, Path: "/f"})
+			return err
+		}
+		if err := ask(wire.KindCacheFill); err != nil {
+			t.Fatal(err)
+		}
+		term.End()
+		for _, k := range []wire.Kind{wire.KindCacheFill, wire.KindCacheRenew, wire.KindCachePoll} {
+			if err := ask(k); !errors.Is(err, transport.ErrNotLeader) {
+				t.Errorf("kind %d: %v", k, err)
+			}
+		}
+	})
+}
+
+// ask brings a member's call to a term.
+func ask(t *testing.T, term *Term, member raft.ServerID, k wire.Kind, c wire.CacheCall) *wire.CacheAnswer {
+	t.Helper()
+	a, err := term.CacheLocally(t.Context(), member, k, &c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return a
+}
+
+// keeps has a member keep /f, and gives its lease.
+func keeps(t *testing.T, term *Term, member raft.ServerID) *wire.CacheAnswer {
+	t.Helper()
+	a := ask(t, term, member, wire.KindCacheFill, wire.CacheCall{Path: "/f"})
+	if !a.Granted || !a.Keep || a.Lasts != readlease.Lease(testHeartbeat) || a.Index == 0 {
+		t.Fatalf("a fill brings %+v", a)
+	}
+	return a
+}
+
+// Who hands over has all members drop what they keep: each says so, or its lease ends. Caching clients need not.
+func TestEmptyMembers(t *testing.T) {
+	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
+		session := lead.session(sessionLease, true)
+		if _, err := term.Cache(t.Context(), "n0", wire.KindCacheFill, &wire.CacheCall{Session: session, Path: "/f"}); err != nil {
+			t.Fatal(err)
+		}
+		if !term.caches.emptyMembers(t.Context()) {
+			t.Error("no member keeps anything, and they are not empty")
+		}
+		held := keeps(t, term, "m1.x")
+		began := time.Now()
+		time.AfterFunc(20*time.Millisecond, func() {
+			a := ask(t, term, "m1.x", wire.KindCachePoll, wire.CacheCall{Term: held.Term, Lease: held.Lease})
+			if len(a.Drop) != 1 || a.Drop[0].Path != "" {
+				t.Errorf("a member is told to drop %+v", a.Drop)
+				return
+			}
+			time.Sleep(20 * time.Millisecond)
+			go term.CacheLocally(t.Context(), "m1.x", wire.KindCachePoll, &wire.CacheCall{Term: held.Term, Lease: held.Lease, Dropped: a.Drop[0].Number})
+		})
+		if empty, took := term.caches.emptyMembers(t.Context()), time.Since(began); !empty || took != 40*time.Millisecond {
+			t.Errorf("empty: %v after %v, and the member said so after 40ms", empty, took)
+		}
+		keeps(t, term, "m2.x")
+		began = time.Now()
+		if empty, took := term.caches.emptyMembers(t.Context()), time.Since(began); !empty || took != readlease.Time(readlease.Lease(testHeartbeat)) {
+			t.Errorf("empty: %v after %v with a member that is gone", empty, took)
+		}
+		keeps(t, term, "m3.x")
+		short, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		if term.caches.emptyMembers(short) {
+			t.Error("empty while a member may read")
+		}
+	})
+}
+
+// While leadership is handed over nobody is granted anything, whenever he asked. What was asked before is not kept afterwards
+// either, when the leader stays: the read lease that backs it is over.
+func TestMembersOfRetiredLeader(t *testing.T) {
+	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
+		for _, stays := range []bool{false, true} {
+			held := keeps(t, term, "m1.x")
+			early := make(chan *wire.CacheAnswer)
+			lead.late.Store(int64(20 * time.Millisecond))
+			go func() { early <- ask(t, term, "m1.x", wire.KindCacheFill, wire.CacheCall{Path: "/g"}) }()
+			time.Sleep(30 * time.Millisecond) // a read lease is there, and the answer is not
+			term.retired.Store(true)
+			if stays {
+				time.AfterFunc(time.Millisecond, func() { // all is dropped
+					_, _ = term.CacheLocally(t.Context(), "m1.x", wire.KindCachePoll, &wire.CacheCall{Term: held.Term, Lease: held.Lease, Dropped: 100})
+				})
+				if !term.caches.emptyMembers(t.Context()) {
+					t.Error("not empty")
+				}
+				term.retired.Store(false)
+			}
+			if a := <-early; a.Keep || a.Granted && !stays {
+				t.Errorf("stays %v: what was asked before is granted %v, kept %v", stays, a.Granted, a.Keep)
+			}
+			term.retired.Store(true)
+			if a := ask(t, term, "m2.x", wire.KindCacheFill, wire.CacheCall{Path: "/g"}); a.Granted || a.Keep {
+				t.Errorf("granted while retired: %+v", a)
+			}
+			term.retired.Store(false)
+			lead.late.Store(0)
+		}
+	})
+}
+
+// Without the promises of a majority a member is told what it asks, and may keep nothing.
+func TestMembersNeedReadLease(t *testing.T) {
+	inLeasing(t, 3, func(t *testing.T, b *bench, lead *testNode, term *Term) {
+		for _, s := range b.nodes {
+			if s != lead {
+				if _, err := s.ReadLease.Vote(t.Context()); err != nil { // it is never decided
+					t.Fatal(err)
+				}
+			}
+		}
+		for _, k := range []wire.Kind{wire.KindCacheFill, wire.KindCacheRenew} {
+			if a := ask(t, term, "m1.x", k, wire.CacheCall{Path: "/f"}); a.Granted || a.Keep {
+				t.Errorf("kind %d without a read lease: %+v", k, a)
+			}
+		}
+	})
+}
+
+// Everything that was applied before the registration is at or below the index by which a member takes the entry.
+func TestFillIndexCoversRegistration(t *testing.T) {
+	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
+		for range 10 {
+			if _, err := lead.do(&command.Command{Kind: command.KindSet, Path: "/f"}); err != nil {
+				t.Fatal(err)
+			}
+			if a, applied := keeps(t, term, "m1.x"), lead.root.Load().Index(); a.Index < applied {
+				t.Errorf("the index is %d, and %d was applied", a.Index, applied)
+			}
+		}
+	})
+}

@@ -1,0 +1,158 @@
+package leadership
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/transport"
+)
+
+// announceOf asks a term about a server, as that server does.
+func announceOf(term *Term, server raft.ServerID, d time.Duration) (*wire.MemberAnswer, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), d)
+	defer cancel()
+	return term.Serve(ctx, &wire.MemberCall{
+		Op: wire.MemberAnnounce, Cell: term.node.Peers.CellID(), ID: transport.NodeID(server), Server: string(server),
+	})
+}
+
+// A leader that was deposed without knowing it may not know a node that its successor took in. It must not tell that node
+// that it was removed, which would be final.
+func TestOnlyALeaderSaysRemoved(t *testing.T) {
+	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
+		l := lead.term.Load()
+		if a, err := announceOf(l, "n9.gone", time.Minute); err != nil || a.State != wire.MemberRemoved {
+			t.Fatalf("of a stranger, asked in good order: %+v, %v", a, err)
+		}
+		lead.partition(true)
+		if a, err := announceOf(l, "n9.new", time.Minute); !errors.Is(err, transport.ErrNotLeader) {
+			t.Errorf("a leader without a majority says %+v, %v", a, err)
+		}
+	})
+}
+
+// While a change is under way its outcome is open: a removal may yet be lost with its leader.
+func TestRemovedOnlyWhenCommitted(t *testing.T) {
+	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
+		l := lead.term.Load()
+		if err := l.changer.begin(t.Context(), "a test"); err != nil {
+			t.Fatal(err)
+		}
+		if a, err := announceOf(l, "n9.gone", time.Minute); err != nil || a.State != wire.MemberUnsettled {
+			t.Errorf("while a change is under way: %+v, %v", a, err)
+		}
+		l.changer.end()
+		if a, err := announceOf(l, "n9.gone", time.Minute); err != nil || a.State != wire.MemberRemoved {
+			t.Errorf("after it: %+v, %v", a, err)
+		}
+		if _, err := l.Serve(t.Context(), &wire.MemberCall{Op: wire.MemberAnnounce, Server: "n0.x"}); !errors.Is(err, fault.ErrWrongCell) {
+			t.Errorf("of another cell: %v", err)
+		}
+	})
+}
+
+// Who hands over asks the voter what its disk has room for now. What it said before may be old.
+func TestTransferAsksForRoom(t *testing.T) {
+	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
+		term, to := lead.term.Load(), b.nodes[0]
+		if to == lead {
+			to = b.nodes[1]
+		}
+		if err := term.confirmer.confirm(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		to.room.Store(int32(wire.RoomLow))
+		_, err := term.Serve(t.Context(), &wire.MemberCall{Op: wire.MemberTransfer, ID: string(lead.Server), Server: string(to.Server)})
+		if !errors.Is(err, fault.ErrNoSpace) || !strings.Contains(err.Error(), transport.NodeID(to.Server)) {
+			t.Errorf("to a full disk: %v", err)
+		}
+		if err := term.HandOver(t.Context(), to.Server, wire.RoomEnough); !errors.Is(err, fault.ErrNoSpace) {
+			t.Errorf("from a full disk to another: %v", err)
+		}
+		to.room.Store(int32(wire.RoomEnough))
+		if err := term.HandOver(t.Context(), to.Server, wire.RoomEnough); err != nil {
+			t.Errorf("with room again: %v", err)
+		}
+		if next := b.lead(); next != to {
+			t.Errorf("%s leads, not %s", next.Server, to.Server)
+		}
+	})
+}
+
+// Who changes members waits for his turn. What was not done when his time is over says what it waited for, and is asked for
+// again by another member.
+func TestChangesTakeTurns(t *testing.T) {
+	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
+		term := lead.term.Load()
+		gone := b.nodes[0]
+		if gone == lead {
+			gone = b.nodes[1]
+		}
+		if err := term.changer.begin(t.Context(), "a test"); err != nil {
+			t.Fatal(err)
+		}
+		remove := func(d time.Duration) error {
+			ctx, cancel := context.WithTimeout(t.Context(), d)
+			defer cancel()
+			_, err := term.Serve(ctx, &wire.MemberCall{Op: wire.MemberRemove, Server: string(gone.Server)})
+			return err
+		}
+		for _, d := range []time.Duration{time.Second, time.Minute} {
+			began := time.Now()
+			err := remove(d)
+			if !errors.Is(err, fault.ErrConflict) || !errors.Is(err, transport.ErrNotLeader) || !strings.Contains(err.Error(), "a test is under way") || errors.Is(err, fault.ErrUncertain) {
+				t.Errorf("while another change is under way: %v", err)
+			}
+			if took := time.Since(began); took != min(d, lead.CallTimeout/2) {
+				t.Errorf("it waited for %v of %v", took, d)
+			}
+		}
+		time.AfterFunc(time.Second, term.changer.end)
+		if err := remove(time.Minute); err != nil {
+			t.Errorf("in its turn: %v", err)
+		}
+		if _, ok := FindServer(lead.configuration(), gone.Server); ok {
+			t.Error("it is still a member")
+		}
+	})
+}
+
+// A voter dies while another node gets its vote: the round that waits for the dead one ends by the yes of the new one.
+func TestRoundIsJudgedByNewConfiguration(t *testing.T) {
+	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
+		var others []*testNode
+		for _, s := range b.nodes {
+			if s != lead {
+				others = append(others, s)
+			}
+		}
+		dead, comes := others[0], others[1]
+		server, _ := FindServer(Configuration(lead.Raft), comes.Server)
+		if err := lead.Raft.DemoteVoter(comes.Server, 0, 0).Error(); err != nil {
+			t.Fatal(err)
+		}
+		dead.partition(true)
+		confirmed := make(chan error, 1)
+		go func() { confirmed <- lead.term.Load().confirmer.confirm(t.Context()) }()
+		synctest.Wait()
+		if err := lead.Raft.AddVoter(comes.Server, server.Address, 0, 0).Error(); err != nil {
+			t.Fatal(err)
+		}
+		select {
+		case err := <-confirmed:
+			if err != nil {
+				t.Error(err)
+			}
+		case <-time.After(time.Minute):
+			t.Error("two of three voters answer, and a minute later the leader has not proved that it leads")
+		}
+	})
+}

@@ -1,0 +1,147 @@
+package leadership
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+)
+
+// A leader that stood still may not have heard what it should have: no deadline passes while it does.
+func TestStalledLeaderEndsNoSession(t *testing.T) {
+	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
+		id := n.session(sessionLease, false)
+		time.Sleep(sessionLease / 2)
+		n.clock.Jump(time.Hour)
+		time.Sleep(sessionLease / 2)
+		if !n.lives(id) {
+			t.Fatal("the time in which the leader stood still counted")
+		}
+		time.Sleep(sessionLease)
+		if n.lives(id) {
+			t.Error("and then the session lives for ever")
+		}
+	})
+}
+
+// A client that is heard as soon as its leader wakes, and then no more, has its lease and not the leader's sleep with it.
+func TestSleepIsNoLease(t *testing.T) {
+	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
+		opened := n.session(sessionLease, false)
+		n.clock.Jump(time.Hour)
+		s := n.term.Load().leases
+		s.mu.Lock()
+		answer := s.answer(&wire.KeepAlive{Sessions: []uint64{opened}}, n.clock.Mono())
+		s.mu.Unlock()
+		if answer[0] != wire.RenewAlive {
+			t.Fatalf("renewed: %d", answer[0])
+		}
+		late := n.session(sessionLease, false)
+		time.Sleep(sessionLease)
+		if !n.lives(opened) || !n.lives(late) {
+			t.Fatal("a lease was too short")
+		}
+		time.Sleep(cellLease(sessionLease) - sessionLease + 4*leaseTick)
+		if n.lives(opened) || n.lives(late) {
+			t.Error("the time in which the leader slept was added to a lease")
+		}
+	})
+}
+
+// While the leader's disk hangs it refuses KeepAlives: that time counts for nobody.
+func TestHangingDiskEndsNoSession(t *testing.T) {
+	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
+		const lease = 2 * time.Second
+		id := n.session(lease, false)
+		n.stalled.Store(true)
+		time.Sleep(5 * time.Second)
+		n.stalled.Store(false)
+		time.Sleep(lease / 4)
+		if !n.lives(id) {
+			t.Fatal("the time in which the disk hung counted")
+		}
+		time.Sleep(lease)
+		if n.lives(id) {
+			t.Error("and then the session lives for ever")
+		}
+	})
+}
+
+// What the leader waits for by its own decision, rounds and commits, is no stall: however many sessions end on a slow
+// disk, the others' deadlines stay where they are.
+func TestSlowDecisionsAreNoStall(t *testing.T) {
+	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
+		const slow = 150 * time.Millisecond
+		n.slow.Store(int64(slow))
+		const long = 6 * time.Second
+		id := n.session(long, false)
+		opened := time.Now()
+		for range 20 { // one after the other they end, for most of the long session's lease
+			n.session(time.Second, false)
+			time.Sleep(slow)
+		}
+		time.Sleep(time.Until(opened.Add(long)))
+		if !n.lives(id) {
+			t.Fatal("the session ended before its lease")
+		}
+		time.Sleep(time.Until(opened.Add(cellLease(long) + 2*leaseTick + 3*slow)))
+		if n.lives(id) {
+			t.Error("the time that other decisions took was added to the session's lease")
+		}
+	})
+}
+
+// A KeepAlive that was received postpones the end of its session until it is answered, and not that of others: where
+// thousands of clients are, there is always one.
+func TestNoExpiryWhileKeepAliveWaits(t *testing.T) {
+	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
+		s := n.term.Load().leases
+		id := n.session(sessionLease, false)
+		for _, waits := range []uint64{id, id + 1} {
+			s.mu.Lock()
+			s.mu.inbox = map[uint64]int{waits: 1}
+			s.mu.Unlock()
+			s.expire(n.clock.Mono() + time.Hour)
+			if live := n.lives(id); live != (waits == id) {
+				t.Errorf("a KeepAlive for %d waits, and session %d lives: %v", waits, id, live)
+			}
+		}
+	})
+}
+
+// Once an expiry was offered, nobody is told that the session lives, until the outcome is applied or the term is over.
+// It stays so when the term ends first: the entry may be executed all the same, and a KeepAlive whose confirm round
+// ended in time may come to its answer late.
+func TestEndingSessionIsNotRenewed(t *testing.T) {
+	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
+		id := n.session(sessionLease, false)
+		answer := func(l *Term) byte {
+			t.Helper()
+			l.leases.mu.Lock()
+			defer l.leases.mu.Unlock()
+			return l.leases.answer(&wire.KeepAlive{Sessions: []uint64{id}}, n.clock.Mono())[0]
+		}
+		l := New(n.Node, n.Raft.CurrentTerm())
+		l.wg.Go(l.confirmer.run)
+		l.leases.mu.sessions.Set(id, 0)
+		if got := answer(l); got != wire.RenewAlive {
+			t.Fatalf("before: %d", got)
+		}
+		n.Pause(true) // what is offered does not get into the log
+		l.wg.Go(func() { l.leases.expire(n.clock.Mono() + time.Hour) })
+		synctest.Wait()
+		if b, err := l.leases.keepAlive(t.Context(), &wire.KeepAlive{Sessions: []uint64{id}}); err != nil || b[0] != wire.RenewUnknown {
+			t.Errorf("KeepAlive while the expiry is on its way: %v, %v", b, err)
+		}
+		l.cancel()
+		l.wg.Wait()
+		if got := answer(l); got != wire.RenewUnknown {
+			t.Errorf("a late answer after the end of the term: %d", got)
+		}
+		n.Pause(false)
+		if !n.lives(id) {
+			t.Error("what was offered was withdrawn with the term")
+		}
+	})
+}

@@ -1,0 +1,247 @@
+package leadership
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/protocol/readlease"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/state/command"
+	"github.com/chubbygo/chubby/internal/state/level"
+	"github.com/chubbygo/chubby/internal/transport"
+)
+
+// inLeasing is inCell with a cell whose members promise read leases.
+func inLeasing(t *testing.T, n int, f func(t *testing.T, b *bench, lead *testNode, term *Term)) {
+	t.Helper()
+	inCell(t, n, func(t *testing.T, b *bench, lead *testNode) {
+		if _, err := lead.do(&command.Command{Kind: command.KindRaiseLevel, Term: lead.Raft.CurrentTerm(), Level: level.LocalReads}); err != nil {
+			t.Fatal(err)
+		}
+		f(t, b, lead, lead.term.Load())
+	})
+}
+
+func (t *Term) lease() time.Duration { return time.Duration(t.leased.Load()) - t.node.Clock.Boot() }
+
+// clockThat does something whenever somebody looks at it.
+type clockThat struct {
+	hook.Clock
+	does func()
+}
+
+func (c clockThat) Boot() time.Duration {
+	c.does()
+	return c.Clock.Boot()
+}
+
+func TestAnswerReadLease(t *testing.T) {
+	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
+		term := lead.Raft.CurrentTerm()
+		ask := func(tr *readlease.Voter, q wire.ReadLease) byte {
+			answer, err := AnswerReadLease(lead.Raft, tr, wire.RoomLow, wire.AppendReadLease(nil, &q))
+			if err != nil || len(answer) != 1 {
+				t.Fatal(answer, err)
+			}
+			return answer[0]
+		}
+		tr := readlease.New(hook.TimeClock())
+		const yes = confirmYes | byte(wire.RoomLow)<<confirmRoom
+		for _, c := range []struct {
+			q       wire.ReadLease
+			want    byte
+			waiting bool
+		}{
+			{wire.ReadLease{Term: term - 1, For: time.Millisecond, Round: 1}, 0, false},
+			{wire.ReadLease{Term: term + 1, For: time.Millisecond, Round: 1}, 0, false},
+			{wire.ReadLease{Term: term, For: time.Millisecond, Round: 1}, yes | confirmReadLease, true},
+			{wire.ReadLease{Term: term, Round: 1}, yes, false},
+		} {
+			if got := ask(tr, c.q); got != c.want {
+				t.Errorf("%+v: %b, want %b", c.q, got, c.want)
+			}
+			start := time.Now()
+			if _ = tr.Wait(t.Context()); time.Since(start) > 0 != c.waiting {
+				t.Errorf("%+v: votes wait: %v", c.q, !c.waiting)
+			}
+		}
+		if _, err := AnswerReadLease(lead.Raft, tr, 0, []byte{1}); !errors.Is(err, wire.ErrMessage) {
+			t.Errorf("a question of one byte: %v", err)
+		}
+		// A vote is given just before the promise. Whoever asks must hear of its term.
+		var other *testNode
+		for _, s := range b.nodes {
+			if s != lead {
+				other = s
+			}
+		}
+		late := readlease.New(clockThat{hook.TimeClock(), func() {
+			q := raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte(other.Server), Addr: []byte(other.Server)}, Term: term + 5, LastLogIndex: 1 << 40, LastLogTerm: term + 5, LeadershipTransfer: true}
+			if err := other.inmem.RequestVote(lead.Server, raft.ServerAddress(lead.Server), &q, new(raft.RequestVoteResponse)); err != nil {
+				t.Error(err)
+			}
+		}})
+		if got := ask(late, wire.ReadLease{Term: term, For: time.Millisecond, Round: 2}); got != 0 {
+			t.Errorf("%b from a voter that has voted for another meanwhile", got)
+		}
+	})
+}
+
+// A voter that has given its leader up, and has not voted yet, is of the same term and promises nothing more. Nor does a leader ask while
+// its disk hangs. So whoever replaces it waits for no read lease.
+func TestNoReadLeaseForALeaderThatIsGivenUp(t *testing.T) {
+	inLeasing(t, 3, func(t *testing.T, b *bench, lead *testNode, term *Term) {
+		var voter *testNode
+		for _, s := range b.nodes {
+			if s != lead {
+				voter = s
+			}
+		}
+		ask := func() byte {
+			answer, err := AnswerReadLease(voter.Raft, voter.ReadLease, wire.RoomNone, wire.AppendReadLease(nil, &wire.ReadLease{Term: term.number, For: time.Millisecond, Round: 1}))
+			if err != nil {
+				t.Fatal(err)
+			}
+			return answer[0]
+		}
+		if got := ask(); got&confirmReadLease == 0 {
+			t.Errorf("%b from a voter that follows", got)
+		}
+		voter.partition(true)
+		time.Sleep(5 * testHeartbeat)
+		if got := ask(); got&confirmReadLease != 0 || got&confirmYes == 0 {
+			t.Errorf("%b from a voter that follows nobody", got)
+		}
+		voter.partition(false)
+		time.Sleep(5 * testHeartbeat) // it follows again
+		lead.stalled.Store(true)
+		if _, err := term.LocalIndex(t.Context()); err != nil || term.lease() > 0 {
+			t.Errorf("a lease while the disk hangs, %v", err)
+		}
+	})
+}
+
+// A lease comes with the promises of a majority, counts from before they were asked, and is renewed while it is used.
+func TestLease(t *testing.T) {
+	inLeasing(t, 3, func(t *testing.T, b *bench, lead *testNode, term *Term) {
+		read := func(want error) {
+			t.Helper()
+			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+			defer cancel()
+			if index, err := term.LocalIndex(ctx); !errors.Is(err, want) || index != lead.Raft.CommitIndex() {
+				t.Errorf("%d, %v, want %v", index, err, want)
+			}
+		}
+		if _, err := term.ReadIndex(t.Context()); err != nil || term.lease() > 0 {
+			t.Errorf("a read that wants no lease brought one, %v", err)
+		}
+		read(nil)
+		if got, want := term.lease(), readlease.Lease(testHeartbeat); got != want {
+			t.Errorf("a lease of %v, want %v", got, want)
+		}
+		time.Sleep(readlease.Lease(testHeartbeat)*3/4 + 1)
+		read(nil)
+		synctest.Wait()
+		if got := term.lease(); got < readlease.Lease(testHeartbeat)-time.Millisecond {
+			t.Errorf("it has %v left and was not renewed", got)
+		}
+		for _, s := range b.nodes {
+			if s != lead {
+				s.partition(true)
+			}
+		}
+		time.Sleep(readlease.Lease(testHeartbeat) - time.Millisecond)
+		read(nil)
+		time.Sleep(time.Millisecond)
+		read(transport.ErrNotLeader)
+	})
+}
+
+// Voters that decide a vote, or know nothing of read leases, confirm the term all the same.
+func TestNoLease(t *testing.T) {
+	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
+		if _, err := lead.term.Load().LocalIndex(t.Context()); err != nil || lead.term.Load().lease() > 0 {
+			t.Errorf("a lease in a cell of an older release, %v", err)
+		}
+	})
+	inLeasing(t, 3, func(t *testing.T, b *bench, lead *testNode, term *Term) {
+		for _, s := range b.nodes {
+			if s != lead {
+				if _, err := s.ReadLease.Vote(t.Context()); err != nil { // it is never decided
+					t.Fatal(err)
+				}
+			}
+		}
+		if _, err := term.LocalIndex(t.Context()); err != nil || term.lease() > 0 {
+			t.Errorf("a lease without promises, %v", err)
+		}
+	})
+}
+
+// Who is about to hand over has no lease, gets none, and leaves the voters free. Who stays has one again.
+func TestRetire(t *testing.T) {
+	inLeasing(t, 3, func(t *testing.T, b *bench, lead *testNode, term *Term) {
+		read := func() {
+			t.Helper()
+			if _, err := term.LocalIndex(t.Context()); err != nil {
+				t.Error(err)
+			}
+		}
+		read()
+		successor := b.nodes[0]
+		if successor == lead {
+			successor = b.nodes[1]
+		}
+		resume := term.retire(t.Context(), successor.Server)
+		start := time.Now()
+		for _, s := range []*testNode{lead, successor} {
+			if err := s.ReadLease.Wait(t.Context()); err != nil || time.Since(start) > 0 {
+				t.Errorf("%s: votes wait %v, %v", s.Server, time.Since(start), err)
+			}
+		}
+		if read(); term.lease() > 0 {
+			t.Error("a lease while it hands over")
+		}
+		resume()
+		if read(); term.lease() <= 0 {
+			t.Error("no lease after it stayed")
+		}
+	})
+}
+
+// Two changes of members are so far apart that no lease is left from before the first.
+func TestChangesKeepApart(t *testing.T) {
+	inLeasing(t, 5, func(t *testing.T, b *bench, lead *testNode, term *Term) {
+		change := func() time.Duration {
+			t.Helper()
+			start := time.Now()
+			if err := term.changer.change(t.Context(), "a test", func(conf raft.Configuration) (offer, error) {
+				for _, s := range conf.Servers {
+					if s.ID != lead.Server {
+						return func(r *raft.Raft, timeout time.Duration) raft.IndexFuture { return r.RemoveServer(s.ID, 0, timeout) }, nil
+					}
+				}
+				return nil, errors.New("nobody is left")
+			}); err != nil {
+				t.Fatal(err)
+			}
+			return time.Since(start)
+		}
+		change()
+		if d := change(); d > 100*time.Millisecond {
+			t.Errorf("a change waited %v for leases that nobody has", d)
+		}
+		if _, err := term.LocalIndex(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if d := change(); d < readlease.Time(readlease.Max)-time.Millisecond {
+			t.Errorf("%v between two changes", d)
+		}
+	})
+}

@@ -1,0 +1,65 @@
+package leadership
+
+import (
+	"encoding/binary"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/test/allocs"
+)
+
+// The voter's side of a confirm round: yes to its present term and to no other.
+func TestAnswerConfirm(t *testing.T) {
+	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
+		term := n.Raft.CurrentTerm()
+		for asked, want := range map[uint64]byte{term - 1: 0, term: 1, term + 1: 0} {
+			answer, err := AnswerConfirm(n.Raft, wire.RoomEnough, binary.LittleEndian.AppendUint64(nil, asked))
+			if err != nil || len(answer) != 1 || answer[0] != want {
+				t.Errorf("term %d, asked for %d: %v, %v", term, asked, answer, err)
+			}
+		}
+		if _, err := AnswerConfirm(n.Raft, wire.RoomEnough, []byte{1}); !errors.Is(err, wire.ErrMessage) {
+			t.Errorf("a question of one byte: %v", err)
+		}
+	})
+}
+
+// A term that is over, or that raft has lost, proves nothing.
+func TestLeadershipStands(t *testing.T) {
+	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
+		for number, want := range map[uint64]bool{n.Raft.CurrentTerm(): true, n.Raft.CurrentTerm() + 1: false} {
+			term := New(n.Node, number)
+			if term.Stands() != want {
+				t.Errorf("term %d stands: %v", number, !want)
+			}
+			term.End()
+			if term.Stands() {
+				t.Errorf("term %d stands after its end", number)
+			}
+		}
+	})
+}
+
+func FuzzParseFoundAnswer(f *testing.F) {
+	f.Add([]byte(`{"Cell":"local","ID":"a","Server":"a.1","Peers":["a"],"Founded":{"Epoch":1,"Servers":[]}}`))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		defer allocs.Watch(t)()
+		if _, err := ParseFoundAnswer(b); err != nil && !errors.Is(err, wire.ErrMessage) {
+			t.Fatal(err)
+		}
+	})
+}
+
+// A term may take long to open, as while the others get snapshots. Who is silent meanwhile has been so since it began.
+func TestSilenceBeforeTermOpens(t *testing.T) {
+	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
+		term := New(lead.Node, lead.Raft.CurrentTerm())
+		time.Sleep(3 * time.Second)
+		if _, silent := term.Contact("n9.gone"); silent != 3*time.Second {
+			t.Errorf("silent for %v, want 3s", silent)
+		}
+		term.End()
+	})
+}

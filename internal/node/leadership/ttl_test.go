@@ -1,0 +1,158 @@
+package leadership
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/state"
+	"github.com/chubbygo/chubby/internal/state/command"
+)
+
+// Goal: no file ends before its TTL has passed in real time, and each ends at last, whatever leaders do. Method: a log, and leaders
+// one after the other whose clocks go up to 1 % wrong and who read them long before their commands are executed. Some of these get
+// lost with the term, some come twice. Files are made, deleted and made again at the same few paths meanwhile.
+func TestNoFileEndsEarly(t *testing.T) {
+	ended, late := 0, time.Duration(0)
+	for seed := range uint64(30) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		m := state.NewMachine(state.New("c", 1))
+		real, term, index := time.Duration(0), uint64(1), uint64(0)
+		type file struct {
+			instance  uint64
+			made, ttl time.Duration
+		}
+		files := map[string]file{}
+		apply := func(c *command.Command) *state.State {
+			index++
+			if _, err := m.Apply(index, term, command.Append(nil, c)); err != nil {
+				t.Fatal(err)
+			}
+			root, _ := m.Publish()
+			for path, f := range files {
+				if e, ok := root.Get(path); ok && e.Stat.Instance == f.instance {
+					continue
+				}
+				if delete(files, path); c.Kind != command.KindPassTime {
+					continue
+				}
+				ended++
+				if real-f.made < f.ttl {
+					t.Fatalf("seed %d: %s ended after %v, its TTL is %v", seed, path, real-f.made, f.ttl)
+				}
+				late = max(late, real-f.made-f.ttl-f.ttl/20)
+			}
+			return root
+		}
+		root := apply(&command.Command{Kind: command.KindRaiseLevel, Term: term, Level: 4})
+		var leader *cellTime
+		var mono func() time.Duration
+		var under *command.Command // on its way into the log
+		var late *command.Command  // of the last leader
+		var sent []*command.Command
+		elect := func() {
+			rate, start := 0.99+0.02*random.Float64(), real
+			mono = func() time.Duration { return time.Hour + time.Duration(float64(real-start)*rate) }
+			leader, under = newCellTime(root, mono()), nil
+		}
+		elect()
+		for range 600 {
+			before := root
+			real += time.Duration(random.ExpFloat64() * float64(time.Second) * float64(1+19*random.IntN(2)))
+			path := fmt.Sprint("/", random.IntN(8))
+			n := random.IntN(40)
+			if random.IntN(4) == 0 && seed%2 == 0 { // in half of the cells leaders come and go
+				n = 10
+			}
+			switch {
+			case n < 8:
+				ttl := time.Duration(1+random.IntN(100)) * time.Second
+				root = apply(&command.Command{Kind: command.KindCreateFor, Path: path, TTL: uint64(ttl.Milliseconds())})
+				if e, _ := root.Get(path); e.Stat.Instance == root.Revision() && before.Revision() < root.Revision() {
+					files[path] = file{e.Stat.Instance, real, ttl}
+				}
+			case n < 10:
+				root = apply(&command.Command{Kind: command.KindDelete, Path: path})
+			case n == 10:
+				if late != nil { // it was in a queue for a whole term
+					root = apply(late)
+				}
+				if late = under; under != nil && random.IntN(2) == 0 {
+					root = apply(under)
+				}
+				term++
+				root = apply(&command.Command{Kind: command.KindBarrier})
+				elect()
+			case n == 11 && len(sent) > 0:
+				root = apply(sent[random.IntN(len(sent))])
+			case under != nil:
+				if root = apply(under); random.IntN(2) == 0 {
+					under = nil
+				} else {
+					under = rest(root, under)
+				}
+			default:
+				if under = leader.next(root, mono()); under != nil {
+					under.Term = term
+					c := *under
+					sent = append(sent, &c)
+				}
+			}
+		}
+		// The last leader stays.
+		for end := real + 10*time.Minute; real < end; real += timeTick {
+			if c := leader.next(root, mono()); c != nil {
+				c.Term = term
+				root = apply(c)
+			}
+		}
+		if len(files) > 0 || root.Timed() > 0 {
+			t.Fatalf("seed %d: %d files are left for ever", seed, len(files))
+		}
+	}
+	if ended < 1000 {
+		t.Errorf("%d files ended", ended)
+	}
+	t.Logf("%d files ended, the last one %v late", ended, late)
+}
+
+// A cell without files with a TTL writes nothing for them, one with a lasting one at last a command a minute. Thousands that end
+// together go at once, in several steps.
+func TestPassTime(t *testing.T) {
+	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
+		must := func(c *command.Command) {
+			t.Helper()
+			if r, err := n.do(c); err != nil || r.Code != command.OK {
+				t.Fatal(r, err)
+			}
+		}
+		entries := func(d time.Duration) uint64 {
+			before := n.Raft.LastIndex()
+			time.Sleep(d)
+			return n.Raft.LastIndex() - before
+		}
+		must(&command.Command{Kind: command.KindRaiseLevel, Term: n.Raft.CurrentTerm(), Level: 4})
+		if wrote := entries(2 * time.Minute); wrote > 0 {
+			t.Errorf("%d entries without such files", wrote)
+		}
+		const lasting = 10 * time.Minute
+		must(&command.Command{Kind: command.KindCreateFor, Path: "/lasting", TTL: uint64(lasting.Milliseconds())})
+		entries(2 * time.Minute)
+		if wrote := entries(3 * time.Minute); wrote < 2 || wrote > 4 {
+			t.Errorf("%d entries in three minutes for a file of ten", wrote)
+		}
+		const files = 3000
+		for i := range files {
+			must(&command.Command{Kind: command.KindCreateFor, Path: fmt.Sprint("/f/", i), TTL: command.TTLMin})
+		}
+		time.Sleep(command.TTLMin*time.Millisecond + countMost + 3*timeTick)
+		if root := n.root.Load(); root.Timed() != 1 {
+			t.Errorf("%d files are left", root.Timed())
+		}
+		time.Sleep(lasting/2 + lasting/49)
+		if _, ok := n.root.Load().Get("/lasting"); ok {
+			t.Error("a file of ten minutes is there after more than that")
+		}
+	})
+}

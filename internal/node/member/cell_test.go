@@ -1,0 +1,275 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+
+	"github.com/chubbygo/chubby/internal/base/life"
+	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/state"
+	"github.com/chubbygo/chubby/internal/state/command"
+	"github.com/chubbygo/chubby/internal/state/level"
+	"github.com/chubbygo/chubby/internal/storage"
+	"github.com/chubbygo/chubby/internal/test/memnet"
+	"github.com/chubbygo/chubby/internal/transport"
+)
+
+// sessionLease is the default of chubby.Options, as are the times in found.
+const sessionLease = 12 * time.Second
+
+// found gives the members of a cell, each with the surroundings that package chubby gives it: a disk and a transport, here in
+// memory, and a state machine. c has what the test chooses.
+func found(t *testing.T, c Config, ids ...string) []*Node {
+	t.Helper()
+	net := memnet.New()
+	list := storage.Founding{Epoch: 1}
+	var nodes []*Node
+	for _, id := range ids {
+		n := connect(t, net.Host(id), c, id)
+		nodes = append(nodes, n)
+		list.Servers = append(list.Servers, raft.Server{ID: n.server, Address: raft.ServerAddress(n.transport.Addr())})
+	}
+	for _, n := range nodes {
+		if err := n.store.Found(list); err != nil {
+			t.Fatal(err)
+		}
+		n.transport.SetCell([16]byte{1})
+		first := state.New(n.opts.Cell, list.Epoch)
+		n.Begin(first)
+		if err := n.Run(&machine{n, state.NewMachine(first)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, n := range nodes {
+		if _, err := n.Read(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return nodes
+}
+
+// connect gives a member that is in no cell yet, and ends it with the test.
+func connect(t *testing.T, host *memnet.Host, c Config, id string) *Node {
+	t.Helper()
+	var n *Node
+	c.ID, c.Cell, c.Level, c.Logger = id, "local", level.Release, slog.New(slog.DiscardHandler)
+	c.HeartbeatTimeout, c.ElectionTimeout, c.MaxLogBytes, c.Limits = 200*time.Millisecond, 200*time.Millisecond, 64<<20, c.Limits.WithDefaults()
+	if c.Clock == nil {
+		c.Clock = hook.SystemClock()
+	}
+	c.RaftLogger, c.Listener = hclog.NewNullLogger(), noListener{}
+	c.LastLeader = func() raft.ServerID { return "" }
+	c.Happened, c.Jumped = func([]state.Event) {}, func(*state.State) {}
+	c.Life = life.New(c.Logger, func() {
+		n.StopProposals()
+		n.AwaitOffers(time.Second)
+		n.Cancel()
+		n.EndRaft(func() { _ = n.transport.Close() })
+		n.Wait()
+		_ = n.store.Close()
+	})
+	n = New(c)
+	store, err := storage.Open(storage.Config{ID: id, Cell: c.Cell, Fail: n.Fail})
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := raft.ServerID(id + "." + store.Identity().Incarnation)
+	to, err := transport.New(transport.Config{
+		Server: server, ID: id, Network: host, Listen: id + ":1", Heartbeat: c.HeartbeatTimeout, Election: c.ElectionTimeout,
+		Level: c.Level, Logger: c.Logger, Stalled: store.Stalled, Covered: store.Covered, Gone: n.Gone, ReadLease: n.ReadLease(),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	n.Connect(server, store, to)
+	t.Cleanup(func() {
+		if err := n.Err(); err != nil {
+			t.Errorf("%s has stopped: %v", id, err)
+		}
+		n.Stop()
+		<-n.Done()
+	})
+	return n
+}
+
+type noListener struct{}
+
+func (noListener) LeaderChanged(Leader)     {}
+func (noListener) Applied(Batch)            {}
+func (noListener) Wrote(int, time.Duration) {}
+func (noListener) Failed(error)             {}
+
+// machine is a member's raft.FSM. Nothing is wrong with the entries that it gets.
+type machine struct {
+	node  *Node
+	state *state.Machine // used by raft's FSM goroutine only
+}
+
+var _ raft.BatchingFSM = (*machine)(nil)
+
+func (m *machine) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{l})[0] }
+
+func (m *machine) ApplyBatch(logs []*raft.Log) []any {
+	m.node.transport.NotifyCommit(logs[len(logs)-1].Index)
+	var answers []Answer
+	for _, l := range logs {
+		if l.Type != raft.LogCommand {
+			m.state.Advance(l.Index, l.Term)
+			continue
+		}
+		if a, origin := m.execute(l); m.node.Ours(origin) {
+			answers = append(answers, a)
+		}
+	}
+	root, events := m.state.Publish()
+	m.node.Applied(root, events, answers)
+	// The product uses their room again. Whoever kept some of it finds nonsense.
+	for i := range events {
+		events[i] = state.Event{Kind: state.SessionEnded, Path: "/reused"}
+	}
+	for _, a := range answers {
+		for i := range a.Results {
+			a.Results[i] = command.Result{Code: command.BadCommand, Path: "/reused"}
+		}
+	}
+	return make([]any, len(logs))
+}
+
+func (m *machine) execute(l *raft.Log) (a Answer, origin uint64) {
+	e, err := command.ParseEntry(l.Data)
+	a.Number = e.Number
+	for range e.N {
+		raw, _, _ := e.Next() // ParseEntry has seen all of them
+		r, bad := m.state.Apply(l.Index, l.Term, raw)
+		a.Results, err = append(a.Results, r), errors.Join(err, bad)
+	}
+	if err != nil {
+		m.node.Fail(err)
+	}
+	return a, e.Origin
+}
+
+func (*machine) Snapshot() (raft.FSMSnapshot, error) { return nil, errors.New("none") }
+func (*machine) Restore(io.ReadCloser) error         { return errors.New("none") }
+
+// inOne runs f on a cell of one in a bubble, on a clock that jumps.
+func inOne(t *testing.T, f func(t *testing.T, n *Node, clock *hook.JumpClock)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		clock := &hook.JumpClock{Clock: hook.TimeClock()}
+		f(t, found(t, Config{Clock: clock}, "n0")[0], clock)
+	})
+}
+
+// inThree runs f on a cell of three in a bubble; lead is its leader.
+func inThree(t *testing.T, f func(t *testing.T, nodes []*Node, lead *Node)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		nodes := found(t, Config{}, "n0", "n1", "n2")
+		for {
+			for _, n := range nodes {
+				if n.leadsCell() {
+					f(t, nodes, n)
+					return
+				}
+			}
+			time.Sleep(time.Millisecond)
+		}
+	})
+}
+
+// leadsCell reports whether commands and questions for the cell leader may come here.
+func (n *Node) leadsCell() bool { return n.proposer.route().term != nil }
+
+// openSilent opens a session that nobody renews.
+func openSilent(t *testing.T, n *Node) uint64 {
+	t.Helper()
+	return openSilentFor(t, n, sessionLease)
+}
+
+func openSilentFor(t *testing.T, n *Node, lease time.Duration) uint64 {
+	t.Helper()
+	return openSession(t, n, &command.Command{Lease: uint64(lease / time.Millisecond)})
+}
+
+func openSession(t *testing.T, n *Node, c *command.Command) uint64 {
+	t.Helper()
+	c.Kind, c.Principal = command.KindOpenSession, n.opts.ID
+	e, err := n.Establish(t.Context(), c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return e.ID
+}
+
+func (n *Node) hasSession(id uint64) bool {
+	_, live := n.Root().Session(id)
+	return live
+}
+
+// caller sends commands of a session, one after the other.
+type caller struct {
+	n       *Node
+	id, seq uint64
+}
+
+func newCaller(t *testing.T, n *Node) *caller {
+	t.Helper()
+	return &caller{n: n, id: openSilentFor(t, n, time.Hour)}
+}
+
+// next encodes the next command.
+func (c *caller) next(cmd command.Command) []byte {
+	c.seq++
+	cmd.Session, cmd.Seq, cmd.AckedBelow, cmd.Principal = c.id, c.seq, c.seq, c.n.opts.ID
+	return command.Append(nil, &cmd)
+}
+
+func (c *caller) do(ctx context.Context, cmd command.Command) (command.Result, error) {
+	r, err := c.n.Propose(ctx, c.next(cmd), command.Frees(command.Append(nil, &cmd)), nil)
+	if err == nil && r.Code != command.OK {
+		err = fmt.Errorf("code %d", r.Code)
+	}
+	return r, err
+}
+
+func (c *caller) set(t *testing.T, path string, data []byte) {
+	t.Helper()
+	if _, err := c.do(t.Context(), command.Command{Kind: command.KindSet, Path: path, Data: data}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// queued is how many bytes of commands are on their way.
+func queued(n *Node) int64 {
+	n.proposer.mu.Lock()
+	defer n.proposer.mu.Unlock()
+	return n.proposer.mu.bytes
+}
+
+// cacheAndDie has a client cache an entry that is not heard of again. It uses its cache for cache.ClientLease from sent on.
+func cacheAndDie(t *testing.T, n *Node, path string) (sent time.Time) {
+	t.Helper()
+	session := openSession(t, n, &command.Command{Lease: uint64(time.Hour / time.Millisecond), Caching: true})
+	for { // the commands before may still be on their way out of the registry
+		sent = time.Now()
+		a, err := n.ServeCache(t.Context(), n.opts.ID, wire.KindCacheFill, &wire.CacheCall{Session: session, Path: path})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if a.Keep {
+			return sent
+		}
+		time.Sleep(time.Millisecond)
+	}
+}

@@ -1,0 +1,56 @@
+package member
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/state/command"
+	"github.com/chubbygo/chubby/internal/transport"
+)
+
+// Commands that come in one frame do not wait for each other: what a client's cache holds up is given back, unexecuted, as soon
+// as the others are answered. By itself it waits.
+func TestForwardedGivenBack(t *testing.T) {
+	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
+		w := newCaller(t, n)
+		w.set(t, "/hot", []byte("old"))
+		cacheAndDie(t, n, "/hot")
+		hot, other := w.next(command.Command{Kind: command.KindSet, Path: "/hot"}), w.next(command.Command{Kind: command.KindSet, Path: "/other"})
+		ask := func(commands ...[]byte) (outcomes []wire.Outcome, took time.Duration) {
+			t.Helper()
+			var frame []byte
+			for _, raw := range commands {
+				frame = wire.AppendCommand(frame, false, raw)
+			}
+			began := time.Now()
+			answer, err := n.answerForward(t.Context(), transport.PeerInfo{}, frame)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for range commands {
+				var s wire.Outcome
+				if s, _, answer, err = wire.ParseOutcome(answer); err != nil {
+					t.Fatal(err)
+				}
+				outcomes = append(outcomes, s)
+			}
+			return outcomes, time.Since(began)
+		}
+		if got, took := ask(hot, other); got[0] != wire.Refused || got[1] != wire.Applied || took > 2*framePatience {
+			t.Errorf("together: outcomes %v after %v", got, took)
+		}
+		if e, _ := n.Root().Get("/hot"); string(e.Data) != "old" {
+			t.Errorf("what was given back was executed: %q", e.Data)
+		}
+		if got, took := ask(hot); got[0] != wire.Applied || took < time.Second {
+			t.Errorf("alone: outcomes %v after %v", got, took)
+		}
+		synctest.Wait() // it is counted for a moment longer than it is on its way
+		if n := queued(n); n != 0 {
+			t.Errorf("%d bytes are still counted", n)
+		}
+	})
+}

@@ -1,0 +1,237 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby/fence"
+	"github.com/chubbygo/chubby/internal/base/pace"
+	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/protocol/rule"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/state/command"
+	"github.com/chubbygo/chubby/internal/transport"
+)
+
+// Goal: fault.ErrOverloaded means that nothing was done. Method: a command is executed and its answer gets lost, and the queue is
+// full when it is tried again; the call must wait for room and then get the first answer.
+func TestOverloadIsCertain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := found(t, Config{Limits: rule.Limits{PendingCommands: 8}}, "n0")[0]
+		ctx, p, c := t.Context(), n.proposer, newCaller(t, n)
+		c.set(t, "/n", []byte("0"))
+
+		p.Pause(true)
+		outcome := make(chan error, 1)
+		go func() {
+			_, err := c.do(ctx, command.Command{Kind: command.KindAdd, Path: "/n", Number: 1, Bound: 9})
+			outcome <- err
+		}()
+		synctest.Wait()
+		p.mu.Lock()
+		first := p.mu.normal[0]
+		p.mu.Unlock()
+		if !p.withdraw(first) {
+			t.Fatal("the command has left by itself")
+		}
+		p.Pause(false)
+		if _, err := n.Propose(ctx, first.raw, false, nil); err != nil {
+			t.Fatal(err)
+		}
+
+		p.Pause(true)
+		var others []*proposal
+		for {
+			x := &proposal{raw: first.raw, wake: make(chan struct{}, 1)}
+			if _, err := p.enqueue(x); err != nil {
+				break
+			}
+			others = append(others, x)
+		}
+		first.complete(wire.Unknown, nil)
+		time.Sleep(10 * pace.Retry)
+		synctest.Wait()
+		select {
+		case err := <-outcome:
+			t.Fatalf("got %v while nobody can know", err)
+		default:
+		}
+		for _, x := range others {
+			p.withdraw(x)
+		}
+		p.Pause(false)
+		if err := <-outcome; err != nil {
+			t.Error(err)
+		}
+		if e, _ := n.Root().Get("/n"); string(e.Data) != "1" {
+			t.Errorf("the number is %q; want 1", e.Data)
+		}
+	})
+}
+
+// While the log is full and a snapshot is on its way, writes wait, and what frees something does not: locks are given back, and
+// those of the dead go on to others.
+func TestFullLogTakesUnlocks(t *testing.T) {
+	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
+		holder, writer := newCaller(t, n), newCaller(t, n)
+		l, err := holder.do(t.Context(), command.Command{Kind: command.KindLock, Path: "/l", Mode: fence.Exclusive})
+		if err != nil {
+			t.Fatal(err)
+		}
+		unlock := command.Command{Kind: command.KindUnlock, Path: "/l", Generation: l.Generation, LockSeq: holder.seq}
+		dead := openSilent(t, n)
+		n.proposer.setLogFull(true)
+		written := make(chan error, 1)
+		go func() {
+			_, err := writer.do(t.Context(), command.Command{Kind: command.KindSet, Path: "/x"})
+			written <- err
+		}()
+		time.Sleep(time.Second)
+		if _, err := holder.do(t.Context(), unlock); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(time.Minute)
+		if n.hasSession(dead) {
+			t.Error("a session outlives its lease while the log is full")
+		}
+		select {
+		case err := <-written:
+			t.Errorf("a write went through: %v", err)
+		default:
+		}
+		n.proposer.setLogFull(false)
+		if err := <-written; err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// Another node may forward what callers ask for, but not decide in the leader's place. What it sends beside that is done.
+func TestForwardedDecisionsAreRefused(t *testing.T) {
+	inThree(t, func(t *testing.T, _ []*Node, lead *Node) {
+		id := openSilent(t, lead)
+		frame := wire.AppendCommand(nil, true, command.Append(nil, &command.Command{
+			Kind: command.KindExpireSessions, Term: lead.proposer.route().term.Number(), Sessions: []uint64{id},
+		}))
+		frame = wire.AppendCommand(frame, true, command.Append(nil, &command.Command{Kind: command.KindAssignSlot, Node: "n9.x"}))
+		answer, err := lead.answerForward(t.Context(), transport.PeerInfo{}, frame)
+		if err != nil {
+			t.Fatal(err)
+		}
+		first, _, rest, err := wire.ParseOutcome(answer)
+		if err != nil {
+			t.Fatal(err)
+		}
+		second, _, _, err := wire.ParseOutcome(rest)
+		if err != nil || first != wire.Refused || second != wire.Applied {
+			t.Errorf("outcomes are %d and %d, %v", first, second, err)
+		}
+		if !lead.hasSession(id) {
+			t.Error("a session was expired by somebody who does not lead")
+		}
+	})
+}
+
+// What does not fit into the answer to a frame of forwarded commands is unknown to who forwarded it, who asks again, and the
+// others are answered.
+func TestForwardLargeAnswers(t *testing.T) {
+	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
+		read := command.Command{Kind: command.KindTxn}
+		writer := newCaller(t, n)
+		for i := range 4 {
+			path := fmt.Sprint("/large/", i)
+			writer.set(t, path, make([]byte, 250<<10))
+			read.Then = append(read.Then, command.Op{Kind: command.OpGet, Path: path})
+		}
+		var frame []byte
+		const all = 6
+		for range all {
+			frame = wire.AppendCommand(frame, false, newCaller(t, n).next(read))
+		}
+		answer, err := n.answerForward(t.Context(), transport.PeerInfo{}, frame)
+		if err != nil || len(answer) > wire.MaxRPCPayload {
+			t.Fatalf("an answer of %d bytes, %v", len(answer), err)
+		}
+		count := map[wire.Outcome]int{}
+		for range all {
+			var s wire.Outcome
+			if s, _, answer, err = wire.ParseOutcome(answer); err != nil {
+				t.Fatal(err)
+			}
+			count[s]++
+		}
+		if count[wire.Applied] != 4 || count[wire.Unknown] != all-4 {
+			t.Errorf("outcomes %v", count)
+		}
+	})
+}
+
+// Who left while commands were on their way, a caller or another member, has places that their answers still come to. Nobody
+// else may get those answers.
+func TestAnswersOfThoseWhoLeft(t *testing.T) {
+	raw := command.Append(nil, &command.Command{Kind: command.KindAssignSlot, Node: "n0.x"})
+	for name, ask := range map[string]func(context.Context, *Node) (command.Result, error){
+		"callers": func(ctx context.Context, n *Node) (command.Result, error) { return n.Propose(ctx, raw, false, nil) },
+		"members": func(ctx context.Context, n *Node) (command.Result, error) {
+			answer, err := n.answerForward(ctx, transport.PeerInfo{}, wire.AppendCommand(nil, false, raw))
+			if err != nil {
+				return command.Result{}, err
+			}
+			_, r, _, err := wire.ParseOutcome(answer)
+			return r, err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) { answersOfThoseWhoLeft(t, n, ask) })
+		})
+	}
+}
+
+func answersOfThoseWhoLeft(t *testing.T, n *Node, ask func(context.Context, *Node) (command.Result, error)) {
+	const many = 50
+	p := n.proposer
+	p.Pause(true)
+	ctx, leave := context.WithCancel(t.Context())
+	left := make(chan error, many)
+	for range many {
+		go func() {
+			_, err := ask(ctx, n)
+			left <- err
+		}()
+	}
+	synctest.Wait()
+	taken := &batch{}
+	p.mu.Lock()
+	p.fill(taken, &p.mu.normal)
+	p.mu.Unlock()
+	leave()
+	for range many {
+		if err := <-left; !errors.Is(err, context.Canceled) {
+			t.Fatal(err)
+		}
+	}
+	answers := make(chan command.Result, many)
+	for range many {
+		go func() {
+			r, err := ask(t.Context(), n)
+			if err != nil {
+				t.Error(err)
+			}
+			answers <- r
+		}()
+	}
+	synctest.Wait()
+	for _, x := range taken.props {
+		x.complete(wire.Applied, &command.Result{Code: command.NotFound})
+	}
+	p.Pause(false)
+	for range many {
+		if r := <-answers; r.Code != command.OK {
+			t.Fatalf("an answer of another: code %d", r.Code)
+		}
+	}
+}

@@ -1,0 +1,49 @@
+package member
+
+import (
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/chubbygo/chubby/internal/node/leadership"
+	"github.com/chubbygo/chubby/internal/protocol/witness"
+)
+
+// Server is this node's name in raft's configuration.
+func (n *Node) Server() raft.ServerID { return n.server }
+
+// Term is the term in which this node leads the cell, or nil. The term may not have opened yet.
+func (n *Node) Term() *leadership.Term { return n.term.Load() }
+
+// Watchers is how many watches this node has.
+func (n *Node) Watchers() int { return n.watches.Count() }
+
+// AgreedIndex is the last index at which this node is known to have had the state of a majority of the voters.
+func (n *Node) AgreedIndex() uint64 { return n.marks.AgreedIndex() }
+
+// Contact returns what a member is known to have in its log and how long it has been silent, if this node leads the cell.
+func (n *Node) Contact(server raft.ServerID) (index uint64, silent time.Duration) {
+	if term := n.proposer.route().term; term != nil {
+		return term.Contact(server)
+	}
+	return 0, 0
+}
+
+// Tolerated is how many more voters may fall silent before the cell stands still. It is 0 unless this node leads the cell.
+func (n *Node) Tolerated() int {
+	term := n.term.Load()
+	if term == nil {
+		return 0
+	}
+	voters, answer := n.Voters(), 0
+	for _, id := range voters {
+		if witness.Is(id) {
+			if term.WitnessHelps() {
+				answer++
+			}
+		} else if _, silent := term.Contact(id); id == n.server || silent < n.transport.Silence() {
+			answer++
+		}
+	}
+	return max(answer-(len(voters)/2+1), 0)
+}

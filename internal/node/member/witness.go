@@ -1,0 +1,287 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/chubbygo/chubby/internal/node/leadership"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/protocol/witness"
+	"github.com/chubbygo/chubby/internal/state/level"
+	"github.com/chubbygo/chubby/internal/transport"
+)
+
+// A node of a pair is ready when the other node may go: the witness has its vote, and would let this
+// node go on alone. There are two exceptions, in which waiting would help nobody:
+//
+//   - The cell leader's register is down. The cell then needs both nodes, like a cell of three that
+//     has lost one, and an outage of the store must not keep programs from starting.
+//   - This node has no register, or the leader has none and so founds no witness. A rolling update
+//     that adds or drops the setting must get past its first node.
+
+const (
+	registerLook = 30 * time.Second // between two looks of a follower at the register
+	recheckMax   = 5 * time.Second  // the longest pause between two checks of a node that waits
+)
+
+var (
+	errNotHolder     = errors.New("the other node alone has the newest writes; this node is ready when the witness names it too")
+	errWitnessUnsure = errors.New("this node has yet to learn that the witness would let it go on alone")
+	errWitnessLate   = errors.New("this node waits until the witness has its vote")
+	errWitnessStays  = errors.New("this node waits until the former witness has lost its vote")
+)
+
+// pairReadiness is the result of the checks whether this node could go on alone.
+type pairReadiness struct {
+	turn  chan struct{}         // cap 1: held during a check, so that results are stored in order
+	waits atomic.Pointer[error] // why the node is not ready; nil = it is
+
+	// For a node without a register; see formerWitnessWaits.
+	asking      atomic.Bool // a question to the cell leader is under way
+	olderLeader atomic.Bool // the cell leader has a release that never removes a former witness
+}
+
+// connectWitness prepares the node for a cell with a witness. It is called before raft runs.
+func (n *Node) connectWitness() {
+	n.pair.turn = make(chan struct{}, 1)
+	n.transport.Handle(wire.KindWitness, n.answerWitness)
+	if n.opts.Witness == nil {
+		return
+	}
+	unsure := errWitnessUnsure
+	n.pair.waits.Store(&unsure)
+	n.opts.Witness.Connect(func() (local witness.Local) {
+		root := n.root.Load()
+		local.Applied = witness.Position{Term: root.Term(), Index: root.Index()}
+		if n.opts.Diskless {
+			local.Diskless = witness.Lineage{Name: n.opts.Cell, Epoch: root.Epoch()}
+		}
+		return local
+	})
+}
+
+// answerWitness tells another node how this one stands with the witness.
+func (n *Node) answerWitness(context.Context, transport.PeerInfo, []byte) ([]byte, error) {
+	if n.opts.Witness == nil {
+		return []byte{0}, nil
+	}
+	report, view := wire.WitnessSet, n.opts.Witness.View()
+	if view.Down() {
+		report |= wire.WitnessDown
+	}
+	if n.raft.Load() == nil {
+		return []byte{byte(report)}, nil
+	}
+	id, _ := witness.In(n.Servers(), n.server)
+	if view.Witness == id && errors.Is(view.Err, witness.ErrSetBack) {
+		report |= wire.WitnessSetBack
+	}
+	if view.Serves(id, n.server) {
+		report |= wire.WitnessServes
+	}
+	if term := n.term.Load(); term != nil {
+		report |= term.WitnessReport()
+	}
+	return []byte{byte(report)}, nil
+}
+
+// WitnessWaits returns why the witness keeps this node from being ready, or nil. A node that was ready
+// stays so when its register fails. It stops being ready when the other node goes on alone.
+func (n *Node) WitnessWaits() error {
+	if n.opts.Witness == nil {
+		return n.formerWitnessWaits()
+	}
+	why := n.pair.waits.Load()
+	if why == nil {
+		return nil
+	}
+	id, others := witness.In(n.Servers(), n.server)
+	pair, fourth := len(others) == 1, id != "" && len(others) > 1
+	if !pair && !fourth || !n.votes() {
+		return nil
+	}
+	return *why
+}
+
+// formerWitnessWaits is WitnessWaits for a node without a register. Beside three nodes the witness is a
+// fourth voter that does not help this node, so no other node may go until the leader has removed it.
+// No watchWitness runs here, so the rare caller that finds such a witness has the leader asked.
+func (n *Node) formerWitnessWaits() error {
+	if n.raft.Load() == nil {
+		return nil
+	}
+	if id, others := witness.In(n.Servers(), n.server); id == "" || len(others) < 2 || !n.votes() {
+		return nil
+	}
+	leader, _ := n.Leader()
+	if leader != "" && leader != n.server && n.pair.asking.CompareAndSwap(false, true) {
+		n.Spawn(func() {
+			defer n.pair.asking.Store(false)
+			_, err := leadership.AskWitnessReport(n.Life(), n.transport, leader, n.CallTimeout()/2)
+			n.pair.olderLeader.Store(errors.Is(err, transport.ErrNoHandler))
+		})
+	}
+	if n.pair.olderLeader.Load() {
+		return nil
+	}
+	return errWitnessStays
+}
+
+// votes reports whether this node is a voter.
+func (n *Node) votes() bool { return slices.Contains(n.Voters(), n.server) }
+
+// AwaitWitness waits until the witness would let this node go on alone, if the cell has or gets one.
+func (n *Node) AwaitWitness(ctx context.Context) error {
+	if id, _ := witness.In(n.Servers(), n.server); id == "" && n.opts.Witness == nil {
+		return nil
+	}
+	var why error
+	for began := time.Now(); ; {
+		err := n.checkWitness(ctx, true)
+		if err == nil {
+			return nil
+		}
+		if why == nil || ctx.Err() == nil { // a check that was cut short tells less than the one before
+			why = err
+		}
+		if ended := n.Pause(ctx, n.recheckPause(began)); ended != nil {
+			return fmt.Errorf("%w: %w", why, ended)
+		}
+	}
+}
+
+// recheckPause returns the pause before the next check of a node that has waited since began.
+func (n *Node) recheckPause(began time.Time) time.Duration {
+	return min(max(time.Since(began)/4, n.opts.HeartbeatTimeout/4), recheckMax)
+}
+
+// watchWitness keeps WitnessWaits up to date until the node stops. While another node leads, it also
+// looks at the register now and then. Otherwise a fault would show only when the leader is lost.
+func (n *Node) watchWitness() {
+	looked, began := time.Now(), time.Now()
+	for {
+		leader, changed := n.Leader()
+		id, _ := witness.In(n.Servers(), n.server)
+		if id != "" && leader != "" && leader != n.server && time.Since(looked) >= registerLook {
+			_ = n.opts.Witness.Look(n.Life(), id, n.server, 0) // its View has the error
+			looked = time.Now()
+		}
+		wait := min(5*n.opts.HeartbeatTimeout, registerLook)
+		if n.checkWitness(n.Life(), false) == nil {
+			began = time.Now()
+		} else {
+			wait = n.recheckPause(began)
+		}
+		timer := time.NewTimer(wait)
+		select {
+		case <-timer.C:
+		case <-changed:
+			began = time.Now()
+		case <-n.Life().Done():
+			timer.Stop()
+			return
+		}
+		timer.Stop()
+	}
+}
+
+// checkWitness returns why the other node of a pair may not go yet, or nil, and updates WitnessWaits.
+// With fresh it asks the register even if nothing seems to have changed.
+func (n *Node) checkWitness(ctx context.Context, fresh bool) error {
+	select {
+	case n.pair.turn <- struct{}{}:
+		defer func() { <-n.pair.turn }()
+	case <-ctx.Done():
+		return errWitnessUnsure
+	}
+	if !n.votes() {
+		return nil // the result that is stored counts when the node gets a vote
+	}
+	waited := n.pair.waits.Load() != nil
+	leader, _ := n.Leader()
+	if _, err := n.Age(); err != nil {
+		leader = "" // this node has not caught up since its start, and may not know the cell's level
+	}
+	err := n.findWitnessObstacle(ctx, leader, fresh || waited)
+	switch {
+	case err == nil:
+		n.pair.waits.Store(nil)
+	case n.opts.Witness == nil, ctx.Err() != nil: // nobody would check again, or the check was cut short
+	case waited, leader == "", errors.Is(err, errNotHolder):
+		n.pair.waits.Store(&err)
+	}
+	return err
+}
+
+// findWitnessObstacle does the work of checkWitness.
+func (n *Node) findWitnessObstacle(ctx context.Context, leader raft.ServerID, fresh bool) error {
+	v := n.opts.Witness
+	id, others := witness.In(n.Servers(), n.server)
+	pair := v != nil && len(others) == 1
+	expected := id == "" && pair && n.root.Load().Level() >= level.Witness
+	needed := id != "" && pair
+	fourth := id != "" && len(others) > 1
+	switch {
+	case !pair && !fourth:
+		return nil
+	case leader == "":
+		return errWitnessUnsure
+	case pair && !expected && !needed:
+		return nil
+	case leader == n.server && expected && !v.View().Down():
+		return errWitnessLate
+	case leader == n.server && fourth && v == nil:
+		return errWitnessStays
+	case leader == n.server:
+		return nil
+	}
+	report, err := leadership.AskWitnessReport(ctx, n.transport, leader, n.CallTimeout()/2)
+	older := errors.Is(err, transport.ErrNoHandler)
+	works := report.Has(wire.WitnessSet) && !report.Has(wire.WitnessDown)
+	switch {
+	case err != nil && !older:
+		return errWitnessUnsure
+	case fourth && !older && (v == nil || !report.Has(wire.WitnessSet)):
+		return errWitnessStays // a fourth voter helps only nodes that have its register
+	case fourth && report.Has(wire.WitnessAlone):
+		return errNotHolder // without the leader, two nodes of four voters would be left
+	case expected && works:
+		return errWitnessLate
+	case !needed:
+		return nil
+	case report.Has(wire.WitnessAlone):
+		return errNotHolder
+	case works && !report.Has(wire.WitnessBoth):
+		return errWitnessUnsure
+	}
+	return n.checkHolder(ctx, id, fresh, !works && !older)
+}
+
+// checkHolder returns nil if the register names this follower and takes its writes. With excused, the
+// cell leader has no help from a register either, and a register that fails is no obstacle.
+func (n *Node) checkHolder(ctx context.Context, id raft.ServerID, fresh, excused bool) error {
+	v := n.opts.Witness
+	view := v.View()
+	if !fresh && view.Serves(id, n.server) || excused && view.Err != nil {
+		return nil
+	}
+	err := v.Look(ctx, id, n.server, 0)
+	view = v.View()
+	switch {
+	case err != nil && excused:
+		return nil
+	case err != nil:
+		return fmt.Errorf("the witness would not let this node go on alone: %w", err)
+	case view.Serves(id, n.server):
+		return nil
+	case slices.Contains(view.Holders, n.server):
+		return errWitnessUnsure
+	}
+	return errNotHolder
+}

@@ -1,0 +1,228 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/base/life"
+	"github.com/chubbygo/chubby/internal/node/member"
+	"github.com/chubbygo/chubby/internal/protocol/cell"
+	"github.com/chubbygo/chubby/internal/protocol/rule"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/state"
+	"github.com/chubbygo/chubby/internal/state/command"
+	"github.com/chubbygo/chubby/internal/state/level"
+	"github.com/chubbygo/chubby/internal/state/watch"
+	"github.com/chubbygo/chubby/internal/test/memnet"
+	"github.com/chubbygo/chubby/internal/transport"
+)
+
+// alone is a member that is a whole cell, without a log or a disk: a command is executed when it comes.
+type alone struct {
+	Member // nil: the rest is not asked for here
+	*life.Group
+	clients *Clients
+	root    atomic.Pointer[state.State]
+
+	watches *watch.Hub
+
+	mu struct {
+		sync.Mutex
+		machine *state.Machine
+		index   uint64
+		urgent  bool       // what the last command was called
+		renewed [][]uint64 // the sessions of each KeepAlive
+	}
+}
+
+func (a *alone) Spawn(f func()) bool         { return a.Group.Spawn(f) }
+func (a *alone) Life() context.Context       { return a.Group.Life() }
+func (a *alone) Halted() <-chan struct{}     { return a.Group.Halted() }
+func (a *alone) StopCause() error            { return a.Group.StopCause() }
+func (a *alone) Root() *state.State          { return a.root.Load() }
+func (a *alone) LeaderContact() wire.Contact { return wire.Contact{InContact: true, Leader: "n"} }
+func (a *alone) Current() context.Context    { return context.Background() }
+
+func (a *alone) Running() <-chan struct{} {
+	running := make(chan struct{})
+	close(running)
+	return running
+}
+
+func (a *alone) ProposeCounted(_ context.Context, raw []byte, urgent bool) (command.Result, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.urgent = urgent
+	a.mu.index++
+	r, err := a.mu.machine.Apply(a.mu.index, 1, raw)
+	root, events := a.mu.machine.Publish()
+	a.root.Store(root)
+	a.clients.Happened(events)
+	a.watches.Publish(root.Revision(), events)
+	return r, err
+}
+
+func (a *alone) Establish(ctx context.Context, c *command.Command) (cell.Established, error) {
+	a.mu.Lock()
+	c.Session = a.mu.index + 100
+	a.mu.Unlock()
+	r, err := a.ProposeCounted(ctx, command.Append(nil, c), false)
+	if err == nil && r.Code != command.OK {
+		err = fmt.Errorf("opening: code %d", r.Code)
+	}
+	return cell.Established{ID: c.Session, Revision: r.Revision}, err
+}
+
+func (a *alone) Query(_ context.Context, q wire.Query) (wire.Answer, error) {
+	return cell.Ask(a.Root(), q), nil
+}
+
+func (a *alone) RegisterFor(_ context.Context, principal string, key watch.Key, from uint64) (*member.Watch, uint64, error) {
+	now := a.Root().Revision()
+	w, err := a.watches.Register(key, from, now, math.MaxInt)
+	return &member.Watch{Watch: w, On: a, Principal: principal}, now, err
+}
+
+// Renew answers that sessions with even numbers are gone.
+func (a *alone) Renew(_ context.Context, k *wire.KeepAlive) ([]byte, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.renewed = append(a.mu.renewed, slices.Clone(k.Sessions))
+	answer := make([]byte, 0, len(k.Sessions))
+	for _, id := range k.Sessions {
+		answer = append(answer, wire.RenewAlive+byte(1-id%2)) // or RenewEnded
+	}
+	return answer, nil
+}
+
+// conn is the member's side of the only client's stream.
+func (a *alone) conn() (c *conn) {
+	a.clients.mu.RLock()
+	defer a.clients.mu.RUnlock()
+	for c = range a.clients.mu.conns {
+	}
+	return c
+}
+
+// visitor is a client's stream to the member, and what it was told on it.
+type visitor struct {
+	*transport.Stream
+	told  chan string
+	lists uint64 // that it has asked for
+}
+
+// inCell runs f in a bubble, on a member and a way to visit it.
+func inCell(t *testing.T, f func(t *testing.T, a *alone, visit func() *visitor)) {
+	t.Helper()
+	inCellWithClients(t, level.Release, f)
+}
+
+// inCellWithClients is inCell for visitors of the given feature level.
+func inCellWithClients(t *testing.T, clientLevel uint32, f func(t *testing.T, a *alone, visit func() *visitor)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		log := slog.New(slog.DiscardHandler)
+		a := &alone{Group: life.New(log, func() {})}
+		defer a.Cancel()
+		a.mu.machine = state.NewMachine(state.New("test", 1))
+		a.root.Store(a.mu.machine.State())
+		a.watches = watch.NewHub(0, watch.HistoryBytes)
+		a.Go(func() { a.watches.Run(a.Life()) })
+		a.clients = New(Config{Member: a, Cell: "test", Limits: rule.Limits{}.WithDefaults(), Heartbeat: time.Second})
+		net := memnet.New()
+		server, err := transport.New(transport.Config{
+			Server: "n.1", ID: "n", Network: net.Host("n"), Listen: "n:1", Heartbeat: time.Second, Level: level.Release, Logger: log, ClientHandler: a.clients.Admit,
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer server.Close()
+		server.SetCell([16]byte{1})
+		client, err := transport.New(transport.Config{Network: net.Host("client"), Level: clientLevel, Logger: log})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		f(t, a, func() *visitor {
+			t.Helper()
+			v := &visitor{told: make(chan string, 16)}
+			var err error
+			v.Stream, err = client.DialClient(t.Context(), "n:1", new(transport.Turns), func(kind byte, payload []byte) {
+				switch o, err := wire.ParseOwner(payload); {
+				case kind == wire.PushOwner && err == nil:
+					v.told <- fmt.Sprintf("lock %d of %d: %d", o.Seq, o.Session, o.Kind)
+				case kind == wire.PushEnded:
+					id, _ := wire.ParseNumber(payload)
+					v.told <- fmt.Sprintf("%d ended", id)
+				}
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return v
+		})
+	})
+}
+
+func (v *visitor) attach(t *testing.T) *visitor {
+	t.Helper()
+	if _, err := v.Call(t.Context(), wire.KindAttach, []byte("test")); err != nil {
+		t.Fatal(err)
+	}
+	return v
+}
+
+func (v *visitor) open(t *testing.T) uint64 {
+	t.Helper()
+	b, err := v.Call(t.Context(), wire.KindEstablish, wire.AppendOpening(nil, &wire.Opening{Lease: 12_000}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	o, err := wire.ParseOpened(b)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return o.Session
+}
+
+func (v *visitor) do(t *testing.T, c command.Command) command.Result {
+	t.Helper()
+	c.Principal, c.AckedBelow = anonymous, 1
+	b, err := v.Call(t.Context(), wire.KindPropose, command.Append(nil, &c))
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, r, _, err := wire.ParseOutcome(b)
+	if s != wire.Applied || r.Code != command.OK || err != nil {
+		t.Fatalf("command %v: outcome %d, code %d, %v", c.Kind, s, r.Code, err)
+	}
+	return r
+}
+
+// list asks for a directory as a Client does: in parts, until there is no more.
+func (v *visitor) list(t *testing.T, dir string) (entries int, err error) {
+	t.Helper()
+	const most = 512
+	v.lists++
+	b, err := v.Call(t.Context(), wire.KindList, wire.AppendListCall(nil, &wire.ListCall{Number: v.lists, Query: wire.Query{Kind: wire.QueryList, Path: dir, Most: most}}))
+	for err == nil {
+		a, bad := wire.ParseListed(b)
+		if bad != nil {
+			t.Fatal(bad)
+		}
+		entries += len(a.Entries)
+		if !a.More {
+			break
+		}
+		b, err = v.Call(t.Context(), wire.KindMore, wire.AppendMoreCall(nil, &wire.MoreCall{Number: v.lists, Most: most}))
+	}
+	return entries, err
+}

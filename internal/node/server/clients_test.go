@@ -1,0 +1,96 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby/fence"
+	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/state/command"
+)
+
+// A client names its cell before it asks anything else.
+func TestAttach(t *testing.T) {
+	inCell(t, func(t *testing.T, _ *alone, visit func() *visitor) {
+		v := visit()
+		if _, err := v.Call(t.Context(), wire.KindContact, nil); !errors.Is(err, fault.ErrWrongCell) {
+			t.Errorf("before it has named a cell: %v", err)
+		}
+		if _, err := v.Call(t.Context(), wire.KindAttach, []byte("another")); !errors.Is(err, fault.ErrWrongCell) {
+			t.Errorf("another cell: %v", err)
+		}
+		v.attach(t)
+		if b, err := v.Call(t.Context(), wire.KindCell, nil); err != nil || [16]byte(b) != [16]byte{1} {
+			t.Errorf("the cell's id is %x, %v", b, err)
+		}
+	})
+}
+
+// A client hears of its waiting Lock and of the end of its sessions on the stream by which it asked, and on one by which it
+// came back. A stream that is gone is told nothing.
+func TestClientHearsOfItsSessions(t *testing.T) {
+	inCell(t, func(t *testing.T, a *alone, visit func() *visitor) {
+		v, w := visit().attach(t), visit().attach(t)
+		holder, waiter := v.open(t), w.open(t)
+		lock := command.Command{Kind: command.KindLock, Seq: 1, Path: "/l", Mode: fence.Exclusive}
+		lock.Session = holder
+		held := v.do(t, lock)
+		if held.Generation == 0 {
+			t.Fatal("the lock was free, and is not granted")
+		}
+		lock.Session = waiter
+		if r := w.do(t, lock); r.Generation != 0 {
+			t.Fatal("two hold it")
+		}
+		back := visit().attach(t)
+		if _, err := back.Call(t.Context(), wire.KindTrack, wire.AppendKeepAlive(nil, &wire.KeepAlive{Sessions: []uint64{waiter}})); err != nil {
+			t.Fatal(err)
+		}
+		v.do(t, command.Command{Kind: command.KindUnlock, Session: holder, Seq: 2, Path: "/l", LockSeq: 1, Generation: held.Generation})
+		granted := fmt.Sprintf("lock 1 of %d: %d", waiter, wire.OwnerGranted)
+		for _, s := range []*visitor{w, back} {
+			if got := <-s.told; got != granted {
+				t.Errorf("told of %q, want %q", got, granted)
+			}
+		}
+		w.Fail(errors.New("the client leaves"))
+		w.Wait()
+		synctest.Wait()
+		back.do(t, command.Command{Kind: command.KindCloseSession, Session: waiter})
+		for got := ""; got != fmt.Sprint(waiter, " ended"); {
+			select {
+			case got = <-back.told:
+			case <-time.After(time.Minute):
+				t.Fatal("not told that the session has ended")
+			}
+		}
+		if a.clients.count.Load() != 1 { // the holder's
+			t.Errorf("%d sessions are told of, want 1", a.clients.count.Load())
+		}
+	})
+}
+
+// KeepAlives that come together go to the cell leader as one, and each client gets its own part of the answer.
+func TestKeepAlivesTravelTogether(t *testing.T) {
+	inCell(t, func(t *testing.T, a *alone, visit func() *visitor) {
+		var wg sync.WaitGroup
+		for i := range uint64(10) {
+			v := visit().attach(t)
+			wg.Go(func() {
+				answer, err := v.Call(t.Context(), wire.KindRenew, wire.AppendKeepAlive(nil, &wire.KeepAlive{Sessions: []uint64{2 * i, 2*i + 1}}))
+				if err != nil || string(answer) != string([]byte{wire.RenewEnded, wire.RenewAlive}) {
+					t.Errorf("client %d: %v, %v", i, answer, err)
+				}
+			})
+		}
+		wg.Wait()
+		if n := len(a.mu.renewed); n != 1 || len(a.mu.renewed[0]) != 20 {
+			t.Errorf("the cell leader was asked %d times: %v", n, a.mu.renewed)
+		}
+	})
+}

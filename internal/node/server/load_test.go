@@ -1,0 +1,234 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/protocol/rule"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/state/command"
+)
+
+// The KeepAlives of all clients of a member travel together, so one client must not make them long.
+func TestClientRenewsWithinBounds(t *testing.T) {
+	inCell(t, func(t *testing.T, _ *alone, visit func() *visitor) {
+		v := visit().attach(t)
+		long := wire.AppendKeepAlive(nil, &wire.KeepAlive{Sessions: make([]uint64, wire.MaxControlPayload/8+1)})
+		if _, err := v.Call(t.Context(), wire.KindRenew, long); !errors.Is(err, fault.ErrTooLarge) {
+			t.Errorf("a long one: %v, want fault.ErrTooLarge", err)
+		}
+		// Longer than any path, and just not too long for the frame that it comes in.
+		hold := wire.AppendKeepAlive(nil, &wire.KeepAlive{Holds: []wire.Hold{{Path: "/" + strings.Repeat("x", wire.MaxControlPayload-60)}}})
+		if _, err := v.Call(t.Context(), wire.KindRenew, hold); !errors.Is(err, fault.ErrTooLarge) && !errors.Is(err, fault.ErrBadPath) {
+			t.Errorf("a hold of a giant path: %v, want fault.ErrTooLarge", err)
+		}
+		var wg sync.WaitGroup
+		errs := make([]error, 2*maxRenewals)
+		for i := range errs {
+			wg.Go(func() {
+				_, errs[i] = v.Call(t.Context(), wire.KindRenew, wire.AppendKeepAlive(nil, new(wire.KeepAlive)))
+			})
+		}
+		wg.Wait()
+		refused := 0
+		for _, err := range errs {
+			if errors.Is(err, fault.ErrOverloaded) {
+				refused++
+			} else if err != nil {
+				t.Error(err)
+			}
+		}
+		if refused != maxRenewals {
+			t.Errorf("%d of %d were refused, want %d", refused, len(errs), maxRenewals)
+		}
+		if _, err := v.Call(t.Context(), wire.KindRenew, wire.AppendKeepAlive(nil, new(wire.KeepAlive))); err != nil {
+			t.Errorf("the next one: %v", err)
+		}
+	})
+}
+
+// A request that no Client sends costs the member nothing but the stream.
+func TestClientSendsNoGiants(t *testing.T) {
+	inCell(t, func(t *testing.T, _ *alone, visit func() *visitor) {
+		v := visit().attach(t)
+		if _, err := v.Call(t.Context(), wire.KindPropose, bytes.Repeat([]byte{1}, command.Max+1<<10)); err == nil || v.Life().Err() == nil {
+			t.Errorf("got %v, want a broken stream", err)
+		}
+	})
+}
+
+// Only what gives something back passes the limits of what is in flight, whatever a client calls it.
+func TestClientIsNotUrgentByItsOwnWord(t *testing.T) {
+	inCell(t, func(t *testing.T, a *alone, visit func() *visitor) {
+		v := visit().attach(t)
+		session := v.open(t)
+		for _, x := range []struct {
+			as   wire.Kind
+			c    command.Command
+			want bool
+		}{
+			{wire.KindUrgent, command.Command{Kind: command.KindSet, Seq: 1, Path: "/a", Data: make([]byte, 256<<10)}, false},
+			{wire.KindPropose, command.Command{Kind: command.KindCancelLock, Seq: 2, Path: "/a", LockSeq: 1}, false},
+			{wire.KindUrgent, command.Command{Kind: command.KindCloseSession}, true},
+		} {
+			x.c.Session, x.c.Principal, x.c.AckedBelow = session, anonymous, 1
+			if _, err := v.Call(t.Context(), x.as, command.Append(nil, &x.c)); err != nil {
+				t.Fatal(err)
+			}
+			if a.mu.urgent != x.want {
+				t.Errorf("command %v, sent as %d: urgent is %v, want %v", x.c.Kind, x.as, a.mu.urgent, x.want)
+			}
+		}
+	})
+}
+
+const (
+	manyLists = 8 // that fill all the room
+	eachList  = maxListed / manyLists
+)
+
+// Lists of large directories are few at a time: they take memory for as long as a client takes to read them.
+func TestLongListsAreFew(t *testing.T) {
+	inCell(t, func(t *testing.T, a *alone, visit func() *visitor) {
+		v := visit().attach(t)
+		session := v.open(t)
+		for seq := range uint64(longList/rule.TxnMax + 1) {
+			c := command.Command{Kind: command.KindTxn, Session: session, Seq: seq + 1}
+			for i := range rule.TxnMax {
+				c.Then = append(c.Then, command.Op{Kind: command.OpSet, Path: fmt.Sprintf("/long/%d.%d", seq, i)})
+			}
+			v.do(t, c)
+		}
+		lists := a.clients.lists
+		for range manyLists {
+			lists.enter("another", eachList, nil)
+		}
+		if _, err := v.list(t, "/long"); !errors.Is(err, fault.ErrOverloaded) || !strings.Contains(err.Error(), "/long") {
+			t.Errorf("one more: %v, want fault.ErrOverloaded", err)
+		}
+		if _, err := v.list(t, "/"); err != nil {
+			t.Errorf("a short one: %v", err)
+		}
+		lists.leave("another", eachList)
+		for range 2 {
+			if entries, err := v.list(t, "/long"); err != nil || entries <= longList {
+				t.Errorf("with a free place: %d entries, %v", entries, err)
+			}
+		}
+		for range manyLists - 1 {
+			lists.leave("another", eachList)
+		}
+
+		// A client of an older release, which wants all at once and takes nothing, has its room for a limited time.
+		g := a.conn()
+		began := time.Now()
+		ask := wire.AppendQuery(nil, &wire.Query{Kind: wire.QueryList, Path: "/long"})
+		err := g.Call(t.Context(), wire.KindQuery, ask, func(ctx context.Context, b []byte) error {
+			if lists.mu.taken <= longList {
+				t.Errorf("room for %d entries is taken, want more", lists.mu.taken)
+			}
+			<-ctx.Done()
+			return ctx.Err()
+		})
+		if d := time.Since(began); !errors.Is(err, fault.ErrOverloaded) || d > longListTime || lists.mu.taken != 0 {
+			t.Errorf("after %v: %v; room for %d entries is taken", d, err, lists.mu.taken)
+		}
+	})
+}
+
+// A free place goes to whoever has the fewest, however many others wait.
+func TestLongListsAreShared(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLongLists()
+		for range manyLists {
+			l.enter("greedy", eachList, nil)
+		}
+		stop := make(chan struct{})
+		var got, refused atomic.Int64
+		var wg sync.WaitGroup
+		for range 2 * maxListWaits {
+			wg.Go(func() {
+				if l.enter("greedy", eachList, stop) {
+					got.Add(1)
+				} else {
+					refused.Add(1)
+				}
+			})
+		}
+		synctest.Wait()
+		if refused.Load() != maxListWaits {
+			t.Errorf("%d were refused at once, want %d", refused.Load(), maxListWaits)
+		}
+		for range manyLists / 2 {
+			var in atomic.Bool
+			wg.Go(func() { in.Store(l.enter("modest", eachList, stop)) })
+			synctest.Wait()
+			l.leave("greedy", eachList)
+			synctest.Wait()
+			if !in.Load() {
+				t.Error("the place went to whoever has more")
+			}
+		}
+		close(stop)
+		wg.Wait()
+		if got.Load() != 0 {
+			t.Errorf("%d places too many", got.Load())
+		}
+		for range manyLists / 2 {
+			l.leave("greedy", eachList)
+			l.leave("modest", eachList)
+		}
+		if l.mu.taken != 0 || len(l.mu.by) != 0 {
+			t.Errorf("room for %d entries is taken, %d clients are known", l.mu.taken, len(l.mu.by))
+		}
+	})
+}
+
+// One write may be told to all watches of a client, but is not copied for all of them at a time.
+func TestClientWatchesShareWhatTheyAreTold(t *testing.T) {
+	inCell(t, func(t *testing.T, a *alone, visit func() *visitor) {
+		v := visit().attach(t)
+		session, g := v.open(t), a.conn()
+		nothing := func(context.Context, []byte) error { return nil }
+		const watches = 3 * maxTellings
+		var copies, told atomic.Int64
+		release := make(chan struct{})
+		var wg sync.WaitGroup
+		for i := range uint64(watches) {
+			if err := g.Call(t.Context(), wire.KindWatch, wire.AppendWatchCall(nil, &wire.WatchCall{Number: 1<<32 + i, Path: "/f"}), nothing); err != nil {
+				t.Fatal(err)
+			}
+			wg.Go(func() {
+				err := g.Call(t.Context(), wire.KindNext, wire.AppendNumber(nil, 1<<32+i), func(_ context.Context, b []byte) error {
+					copies.Add(1)
+					<-release
+					told.Add(int64(len(b)) >> 17)
+					return nil
+				})
+				if err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		synctest.Wait()
+		v.do(t, command.Command{Kind: command.KindSet, Session: session, Seq: 1, Path: "/f", Data: make([]byte, 1<<17)})
+		synctest.Wait()
+		if n := copies.Load(); n != maxTellings {
+			t.Errorf("%d answers are on their way, want %d", n, maxTellings)
+		}
+		close(release)
+		wg.Wait()
+		if n := told.Load(); n != watches {
+			t.Errorf("%d of %d watches were told", n, watches)
+		}
+	})
+}

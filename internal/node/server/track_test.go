@@ -1,0 +1,101 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+
+	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/base/life"
+	"github.com/chubbygo/chubby/internal/node/member"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/state"
+	"github.com/chubbygo/chubby/internal/state/command"
+)
+
+// withoutLocks is a Member that is not asked how locks stand.
+type withoutLocks struct{ *member.Node }
+
+func (withoutLocks) LocksFor(context.Context, string, *wire.LocksCall) (*wire.LocksAnswer, error) {
+	return nil, errors.ErrUnsupported
+}
+
+// A client may name a session before this member has heard of it, because it was opened through another one. Once the
+// session is known here, only the client that it belongs to is told what happens to it.
+func TestNobodyHearsOfOthersSessions(t *testing.T) {
+	log := slog.New(slog.DiscardHandler)
+	m := withoutLocks{member.New(member.Config{Life: life.New(log, func() {}), Logger: log})}
+	machine := state.NewMachine(state.New("test", 1))
+	m.Begin(machine.State())
+	g := New(Config{Member: m, Cell: "test"})
+	join := func(principal string) *conn {
+		c := &conn{clients: g, node: m, screen: screen{principal: principal, cell: "test"}, sessions: make(map[uint64]bool)}
+		g.mu.conns[c] = struct{}{}
+		return c
+	}
+	index := uint64(0)
+	apply := func(c command.Command) {
+		t.Helper()
+		index++
+		if r, err := machine.Apply(index, 1, command.Append(nil, &c)); err != nil || r.Code != command.OK {
+			t.Fatal(r.Code, err)
+		}
+	}
+	open := func(id uint64, principal string) {
+		t.Helper()
+		apply(command.Command{Kind: command.KindOpenSession, Session: id, Principal: principal, Node: "n", Slot: 1, Lease: 12_000})
+	}
+	publish := func() []state.Event {
+		root, events := machine.Publish()
+		m.Begin(root)
+		return events
+	}
+	told := func(c *conn, id uint64) bool {
+		_, ok := c.sessions[id]
+		return ok
+	}
+	alice, bob := join("alice"), join("bob")
+	for _, c := range []*conn{alice, bob} {
+		if err := c.track(5, 6, 7); err != nil {
+			t.Fatalf("%s, before anybody knows: %v", c.screen.principal, err)
+		}
+	}
+	open(5, "alice")
+	open(6, "bob")
+	g.Happened(publish())
+	if !told(alice, 5) || told(alice, 6) || told(bob, 5) || !told(bob, 6) {
+		t.Errorf("alice is told of %v, bob of %v, want 5 is alice's and 6 bob's", alice.sessions, bob.sessions)
+	}
+	if err := bob.track(5); !errors.Is(err, fault.ErrPermission) {
+		t.Errorf("bob, once it is known: %v", err)
+	}
+
+	open(7, "alice")
+	publish() // in a snapshot, without its events
+	alice.sessions, bob.sessions = map[uint64]bool{}, map[uint64]bool{7: true}
+	g.Jumped()
+	if told(bob, 7) {
+		t.Error("bob is told of alice's session, which came in a snapshot")
+	}
+}
+
+// What no other attempt would change is an error, so that the client's call ends. For the rest it asks again.
+func TestOutcomeOfRefusals(t *testing.T) {
+	for _, x := range []struct {
+		err  error
+		want wire.Outcome // 0: an error
+	}{
+		{nil, wire.Applied}, {fault.ErrUncertain, wire.Unknown}, {errors.Join(fault.ErrUncertain, fault.ErrOverloaded), wire.Unknown},
+		{fault.ErrOverloaded, wire.Overloaded}, {fault.ErrNoSpace, wire.NoSpace}, {fault.ErrNoLeader, wire.Refused}, {fault.ErrConflict, 0},
+	} {
+		b, err := appendOutcome(new(command.Result), x.err)
+		got := wire.Outcome(0)
+		if err == nil {
+			got, _, _, err = wire.ParseOutcome(b)
+		}
+		if got != x.want || x.want != 0 && err != nil || x.want == 0 && !errors.Is(err, x.err) {
+			t.Errorf("%v: outcome %d, %v, want %d", x.err, got, err, x.want)
+		}
+	}
+}

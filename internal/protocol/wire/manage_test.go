@@ -1,0 +1,77 @@
+package wire_test
+
+import (
+	"bytes"
+	"errors"
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/test/allocs"
+)
+
+var (
+	manageCall   = wire.MemberCall{Op: wire.MemberEndSession, ID: "n3", Session: 7}
+	manageAnswer = wire.MemberAnswer{State: wire.MemberUnsettled, Servers: memberAnswer.Servers, Step: "waits"}
+	locksAnswer  = wire.LocksAnswer{Revision: 3, Next: "/b", Locks: []wire.LockAt{
+		{Path: "/a", State: wire.LockState{Waiters: 2}, Ahead: 2},
+		{Path: "/b", State: wire.LockState{Mode: 1, Generation: 2, Holders: []wire.LockHolder{{Session: 1, Name: "x", Since: 2}}}, Held: []wire.HeldTime{{Time: time.Second, AtLeast: true}}},
+	}}
+)
+
+// codec is one message and its two functions.
+type codec struct {
+	name   string
+	encode func() []byte
+	again  func(b []byte) (value any, again []byte, err error)
+	want   any
+}
+
+func codecOf[T any](name string, v T, encode func([]byte, *T) []byte, decode func([]byte) (T, error)) codec {
+	return codec{name, func() []byte { return encode(nil, &v) }, func(b []byte) (any, []byte, error) {
+		got, err := decode(b)
+		return got, encode(nil, &got), err
+	}, v}
+}
+
+var manageCodecs = []codec{
+	codecOf("ManageCall", manageCall, wire.KindManage.AppendMemberCall, wire.KindManage.ParseMemberCall),
+	codecOf("ManageAnswer", manageAnswer, wire.KindManage.AppendMemberAnswer, wire.KindManage.ParseMemberAnswer),
+	codecOf("BackupCall", wire.BackupCall{Number: 1, At: 2, Most: 3}, wire.AppendBackupCall, wire.ParseBackupCall),
+	codecOf("BackupPart", wire.BackupPart{More: true, Data: []byte("x")}, wire.AppendBackupPart, wire.ParseBackupPart),
+	codecOf("LocksCall", wire.LocksCall{Path: "/a", Below: true, After: "/a/b", Most: 4, Session: 5, Seq: 6}, wire.AppendLocksCall, wire.ParseLocksCall),
+	codecOf("LocksAnswer", locksAnswer, wire.AppendLocksAnswer, wire.ParseLocksAnswer),
+}
+
+func TestManageMessages(t *testing.T) {
+	for _, c := range manageCodecs {
+		b := c.encode()
+		if got, again, err := c.again(bytes.Clone(b)); err != nil || !reflect.DeepEqual(got, c.want) || !bytes.Equal(again, b) {
+			t.Errorf("%s: got %+v, %v, want %+v", c.name, got, err, c.want)
+		}
+		for n := range b {
+			if _, _, err := c.again(bytes.Clone(b[:n])); !errors.Is(err, wire.ErrMessage) {
+				t.Errorf("%s: first %d bytes: %v", c.name, n, err)
+			}
+		}
+	}
+	// What the first release does not know never travels as what it does.
+	if _, err := wire.KindMember.ParseMemberCall(wire.KindMember.AppendMemberCall(nil, &manageCall)); !errors.Is(err, wire.ErrMessage) {
+		t.Errorf("a new operation in an old call: %v", err)
+	}
+}
+
+// FuzzManage: what decodes encodes back to itself, and no input panics or costs much.
+func FuzzManage(f *testing.F) {
+	for i, c := range manageCodecs {
+		f.Add(byte(i), c.encode())
+	}
+	f.Fuzz(func(t *testing.T, which byte, b []byte) {
+		defer allocs.Watch(t)()
+		c := manageCodecs[int(which)%len(manageCodecs)]
+		if _, again, err := c.again(bytes.Clone(b)); err == nil && !bytes.Equal(again, b) {
+			t.Errorf("%s %x decodes and encodes to %x", c.name, b, again)
+		}
+	})
+}

@@ -1,0 +1,210 @@
+package wire
+
+import (
+	"encoding/binary"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/base/codec"
+)
+
+// Kinds of calls. They cross the wire: do not renumber.
+const (
+	KindConfirm   = FirstControlKind     // a term; "is it yours?"
+	KindKeepAlive = FirstControlKind + 1 // sessions and acknowledged grants; how each stands
+	KindMarks     = FirstControlKind + 2 // marks that a majority has; those of the node
+	KindReadLease = FirstControlKind + 3 // a ReadLease; as KindConfirm
+	KindFarewell  = FirstControlKind + 4 // nothing: who asks leaves; a Farewell
+	KindForward   = FirstRPCKind         // commands; their outcomes
+	KindReadIndex = FirstRPCKind + 1     // nothing; an index
+	KindRecent    = FirstRPCKind + 2     // nothing; a Recent
+	KindSetBack   = FirstRPCKind + 6     // a SetBack; nothing
+	KindMember    = FirstRPCKind + 8     // a MemberCall of a member; a MemberAnswer
+	KindWitness   = FirstRPCKind + 14    // nothing; a WitnessReport
+	KindFound     = FirstFoundKind       // nothing; who the node is and which cell it knows
+	KindAsk       = FirstFoundKind + 1   // a MemberCall of a node about itself; a MemberAnswer
+)
+
+// CommandsMax is how many commands one forwarded frame may carry.
+const CommandsMax = 1024
+
+// Answers to a KeepAlive, one for each session and hold asked about.
+const (
+	RenewUnknown byte = iota // ask again
+	RenewAlive               // the lease is renewed; the hold is being counted
+	RenewEnded               // the session is gone; there is no such hold, or not yet
+)
+
+// Farewell is how a node stands that was told that another one leaves: the answer's one byte.
+type Farewell byte
+
+const (
+	FarewellLeaves   Farewell = 1 << iota // it is being closed, too
+	FarewellSessions                      // it has sessions of its own, which have not ended in the cell yet
+)
+
+// ParseFarewell decodes the answer.
+func ParseFarewell(b []byte) (Farewell, error) {
+	d := newDecoder(b)
+	return finish(&d, Farewell(d.Byte()))
+}
+
+// WitnessReport is how a node stands with the witness of its cell: the answer's one byte.
+type WitnessReport byte
+
+const (
+	WitnessSet     WitnessReport = 1 << iota // the node has a register
+	WitnessDown                              // the register has failed for a while
+	WitnessSetBack                           // the node has seen the register go back to an older value
+	WitnessServes                            // the witness would let the node go on alone
+	WitnessAlone                             // the node leads, and goes on alone
+	WitnessBoth                              // the node leads, and knows that the register names both nodes
+)
+
+// Has reports whether flag is set.
+func (r WitnessReport) Has(flag WitnessReport) bool { return r&flag != 0 }
+
+// ParseWitnessReport decodes the answer.
+func ParseWitnessReport(b []byte) (WitnessReport, error) {
+	d := newDecoder(b)
+	return finish(&d, WitnessReport(d.Byte()))
+}
+
+// Recent says that everything acknowledged up to Age before the answer is at or below Index.
+type Recent struct {
+	Index uint64
+	Age   time.Duration
+}
+
+// AppendRecent encodes r.
+func AppendRecent(b []byte, r *Recent) []byte {
+	return le.AppendUint64(le.AppendUint64(b, r.Index), uint64(r.Age))
+}
+
+// ParseRecent decodes what AppendRecent made.
+func ParseRecent(b []byte) (Recent, error) {
+	d := newDecoder(b)
+	return finish(&d, Recent{Index: d.Uint64(), Age: d.duration()})
+}
+
+// SetBack tells a member that its disk was set back to an older copy: its log went up to Had once, and came back with Has.
+type SetBack struct{ Had, Has uint64 }
+
+// AppendSetBack encodes s.
+func AppendSetBack(b []byte, s *SetBack) []byte {
+	return le.AppendUint64(le.AppendUint64(b, s.Had), s.Has)
+}
+
+// ParseSetBack decodes what AppendSetBack made.
+func ParseSetBack(b []byte) (SetBack, error) {
+	d := newDecoder(b)
+	return finish(&d, SetBack{Had: d.Uint64(), Has: d.Uint64()})
+}
+
+// AppendCommand adds one forwarded command to a frame.
+func AppendCommand(dst []byte, urgent bool, raw []byte) []byte {
+	dst = putBool(dst, urgent)
+	dst = binary.AppendUvarint(dst, uint64(len(raw)))
+	return append(dst, raw...)
+}
+
+// NextCommand takes the first command off a frame. raw aliases b.
+func NextCommand(b []byte) (urgent bool, raw, rest []byte, err error) {
+	var r codec.Reader
+	r.Reset(b, ErrMessage)
+	urgent, raw = r.Bool(), r.Take(r.Uvarint())
+	return urgent, raw, r.Rest(), r.Err()
+}
+
+// KeepAlive asks the cell leader to renew sessions, and acknowledges grants of locks that have a MaxHold. Its answer has
+// one byte for each session and then one for each hold.
+type KeepAlive struct {
+	Sessions []uint64
+	Holds    []Hold
+}
+
+// Hold names one holding of a lock: path, generation, owner.
+type Hold struct {
+	Path         string
+	Generation   uint64
+	Session, Seq uint64
+}
+
+const (
+	sessionBytes = 8
+	holdBytes    = 28 // without the path
+)
+
+// AppendKeepAlive encodes k.
+func AppendKeepAlive(dst []byte, k *KeepAlive) []byte {
+	dst = le.AppendUint32(dst, uint32(len(k.Sessions)))
+	for _, id := range k.Sessions {
+		dst = le.AppendUint64(dst, id)
+	}
+	dst = le.AppendUint32(dst, uint32(len(k.Holds)))
+	for _, h := range k.Holds {
+		dst = putBytes(dst, h.Path)
+		dst = le.AppendUint64(dst, h.Generation)
+		dst = le.AppendUint64(dst, h.Session)
+		dst = le.AppendUint64(dst, h.Seq)
+	}
+	return dst
+}
+
+// ParseKeepAlive decodes what AppendKeepAlive made.
+func ParseKeepAlive(b []byte) (KeepAlive, error) {
+	d := newDecoder(b)
+	k := KeepAlive{Sessions: list(&d, sessionBytes, d.Uint64)}
+	k.Holds = list(&d, holdBytes, func() Hold {
+		return Hold{Path: d.string(), Generation: d.Uint64(), Session: d.Uint64(), Seq: d.Uint64()}
+	})
+	return finish(&d, k)
+}
+
+// SplitKeepAlive cuts k into parts that each fit into one frame of a control stream.
+func SplitKeepAlive(k KeepAlive) []KeepAlive {
+	const most = MaxControlPayload - 64 // kind and counts
+	var parts []KeepAlive
+	for len(k.Sessions) > 0 || len(k.Holds) > 0 {
+		n := min(len(k.Sessions), most/sessionBytes)
+		left := most - n*sessionBytes
+		m := 0
+		for m < len(k.Holds) && left >= holdBytes+len(k.Holds[m].Path) {
+			left -= holdBytes + len(k.Holds[m].Path)
+			m++
+		}
+		if n+m == 0 {
+			m = 1 // a path longer than any: the frame will be refused
+		}
+		parts = append(parts, KeepAlive{k.Sessions[:n], k.Holds[:m]})
+		k.Sessions, k.Holds = k.Sessions[n:], k.Holds[m:]
+	}
+	return parts
+}
+
+// Room says what a node's disk has room for. Members tell the leader: append at the end, do not renumber.
+type Room int32
+
+const (
+	RoomEnough Room = iota
+	RoomLow         // less than Limits.MinFreeDisk: commands that add data are refused
+	RoomNone        // less than the reserve too
+)
+
+// ReadLease asks a voter for a promise: to let votes wait for a while, on behalf of a round of the cell leader of Term. With For = 0 it
+// takes back what that leader was promised for its rounds up to that one.
+type ReadLease struct {
+	Term  uint64
+	For   time.Duration
+	Round uint64
+}
+
+// AppendReadLease encodes t.
+func AppendReadLease(b []byte, t *ReadLease) []byte {
+	return le.AppendUint64(le.AppendUint64(le.AppendUint64(b, t.Term), uint64(t.For)), t.Round)
+}
+
+// ParseReadLease decodes what AppendReadLease made.
+func ParseReadLease(b []byte) (ReadLease, error) {
+	d := newDecoder(b)
+	return finish(&d, ReadLease{Term: d.Uint64(), For: d.duration(), Round: d.Uint64()})
+}

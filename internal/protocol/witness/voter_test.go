@@ -1,0 +1,290 @@
+package witness
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+
+	"github.com/hashicorp/raft"
+
+	proof "github.com/chubbygo/chubby/internal/protocol/register"
+)
+
+const a, b = raft.ServerID("a.1"), raft.ServerID("b.1")
+
+var errLine = errors.New("the line broke")
+
+// slot is a register in memory. Of the next Swap it may lose the answer, or keep the write back.
+type slot struct {
+	mu     sync.Mutex
+	value  []byte
+	writes int
+	during func() // is called by the next Swap, before it writes
+	lose   bool   // the next Swap is done, and its answer is lost
+	delay  bool   // the next Swap is done when late is called
+	late   func() (done bool)
+}
+
+func (r *slot) Load(context.Context) ([]byte, string, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.value), strconv.Itoa(r.writes), nil
+}
+
+func (r *slot) Swap(_ context.Context, version string, value []byte) error {
+	if during := r.during; during != nil {
+		r.during = nil
+		during()
+	}
+	write := func() bool {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if version != strconv.Itoa(r.writes) {
+			return false
+		}
+		r.value, r.writes = value, r.writes+1
+		return true
+	}
+	switch {
+	case r.delay:
+		r.delay, r.late = false, write
+		return errLine
+	case !write():
+		return errors.New("somebody else has written")
+	case r.lose:
+		r.lose = false
+		return errLine
+	}
+	return nil
+}
+
+func (r *slot) note(t *testing.T) (n note) {
+	t.Helper()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := json.Unmarshal(r.value, &n); err != nil {
+		t.Fatal(err)
+	}
+	return n
+}
+
+// found gives a register that names a and b for term 1, and what each of them knows of it.
+func found(t *testing.T) (r *slot, id raft.ServerID, va, vb *Voter) {
+	t.Helper()
+	r = new(slot)
+	va, vb = New(r), New(r)
+	id, err := va.Found(t.Context(), "cell", 1, 1, []raft.ServerID{a, b})
+	if err != nil || !Is(id) {
+		t.Fatal(id, err)
+	}
+	return r, id, va, vb
+}
+
+func claim(t *testing.T, v *Voter, id, self raft.ServerID, term uint64, leads, want bool) {
+	t.Helper()
+	var ok bool
+	var err error
+	if leads {
+		ok, _, err = v.Claim(t.Context(), id, self, term)
+	} else {
+		ok, _, err = v.Vote(t.Context(), id, self, term, Position{})
+	}
+	if err != nil || ok != want || v.Alone(id, term) != want {
+		t.Fatalf("%s claims term %d: %v, %v, alone: %v", self, term, ok, err, v.Alone(id, term))
+	}
+}
+
+func release(t *testing.T, v *Voter, id raft.ServerID, term, match uint64) {
+	t.Helper()
+	if _, err := v.Release(t.Context(), id, term, []raft.ServerID{a, b}, Progress{Match: match, Own: match}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Who goes on alone has the vote of each term until both are holders again.
+func TestVoter(t *testing.T) {
+	r, id, va, vb := found(t)
+	claim(t, va, id, a, 2, false, true)
+	claim(t, vb, id, b, 2, false, false)
+	claim(t, vb, id, b, 3, false, false)
+	if ok, _ := va.Acknowledge(id, 2, 9, 0); !ok {
+		t.Error("alone, and nothing is acknowledged")
+	}
+	if release(t, va, id, 2, 8); !va.Alone(id, 2) || va.Both(id, 2, Pair(a, b)) || len(r.note(t).Holders) != 1 {
+		t.Errorf("the other lacks an entry: %+v", r.note(t))
+	}
+	if release(t, va, id, 2, 9); va.Alone(id, 2) || !va.Both(id, 2, Pair(a, b)) || len(r.note(t).Holders) != 2 {
+		t.Errorf("the other has everything: %+v", r.note(t))
+	}
+	before := r.note(t).Writes
+	if release(t, va, id, 2, 9); r.note(t).Writes != before {
+		t.Error("written although it says so already")
+	}
+	claim(t, vb, id, b, 2, false, false) // a has it
+	claim(t, vb, id, b, 3, false, true)
+}
+
+// A leader whose term is older than the register's learns so, and writes nothing.
+func TestVoterNewerTerm(t *testing.T) {
+	r, id, va, vb := found(t)
+	claim(t, vb, id, b, 3, false, true)
+	before := r.note(t).Writes
+	if claim(t, va, id, a, 2, true, false); va.Newer(2) != 3 || va.Newer(3) != 0 {
+		t.Errorf("newer than 2: %d, than 3: %d", va.Newer(2), va.Newer(3))
+	}
+	if newer, err := va.Release(t.Context(), id, 2, []raft.ServerID{a, b}, Progress{9, 9}); newer != 3 || err != nil {
+		t.Error(newer, err)
+	}
+	if r.note(t).Writes != before {
+		t.Errorf("written by a leader of an older term: %+v", r.note(t))
+	}
+}
+
+// Before a node writes, it forgets what the register has said.
+func TestVoterForgetsFirst(t *testing.T) {
+	r, id, va, _ := found(t)
+	for name, write := range map[string]func() error{
+		"claim": func() error { _, _, err := va.Claim(t.Context(), id, a, 3); return err },
+		"release": func() error {
+			_, err := va.Release(t.Context(), id, 3, []raft.ServerID{a, b}, Progress{9, 9})
+			return err
+		},
+		"found": func() error { _, err := va.Found(t.Context(), "cell", 3, 1, []raft.ServerID{a, b}); return err },
+	} {
+		claim(t, va, id, a, 2, true, true)
+		asked := false
+		r.during = func() {
+			if asked = true; va.Alone(id, 2) || va.Alone(id, 3) {
+				t.Errorf("%s: alone while it writes", name)
+			}
+		}
+		r.lose = true
+		if err := write(); !errors.Is(err, errLine) || !asked {
+			t.Error(name, err, asked)
+		}
+		if va.Alone(id, 2) || va.Alone(id, 3) {
+			t.Errorf("%s: alone after a write of which nothing is known", name)
+		}
+		r, id, va, _ = found(t)
+	}
+}
+
+// A write without an answer may be done at any time, until another one is.
+func TestVoterDoubt(t *testing.T) {
+	r, id, va, _ := found(t)
+	release(t, va, id, 1, 1)
+	r.delay = true
+	if ok, _, err := va.Claim(t.Context(), id, a, 1); ok || err == nil || va.Alone(id, 1) {
+		t.Fatal(ok, err)
+	}
+	release(t, va, id, 1, 1) // the register says so, and would not for long
+	if r.late() || !va.Both(id, 1, Pair(a, b)) {
+		t.Errorf("a late write was done: %+v", r.note(t))
+	}
+}
+
+// A register that was set back is used no more, until it is another witness.
+func TestVoterSetBack(t *testing.T) {
+	r, id, va, _ := found(t)
+	old := r.value
+	claim(t, va, id, a, 2, true, true)
+	r.value = old
+	for range 2 {
+		if err := va.Look(t.Context(), id, a, 2); !errors.Is(err, ErrSetBack) || va.Alone(id, 2) || !va.Lost() {
+			t.Errorf("%v, alone: %v, lost: %v", err, va.Alone(id, 2), va.Lost())
+		}
+		for range 9 { // others write to it
+			n := r.note(t)
+			n.Writes++
+			r.value, _ = json.Marshal(n)
+		}
+	}
+	id, err := va.Found(t.Context(), "cell", 2, 1, []raft.ServerID{a, b})
+	if err != nil {
+		t.Fatal(err)
+	}
+	claim(t, va, id, a, 3, false, true)
+}
+
+// A value that was deleted gives nobody a vote. So who is alone stays so, and the next witness knows nothing of it.
+func TestVoterLost(t *testing.T) {
+	r, old, va, vb := found(t)
+	claim(t, va, old, a, 2, true, true)
+	r.value = nil
+	if err := va.Look(t.Context(), old, a, 2); !errors.Is(err, ErrOther) || !va.Alone(old, 2) || !va.Lost() {
+		t.Errorf("%v, alone: %v, lost: %v", err, va.Alone(old, 2), va.Lost())
+	}
+	if ok, _, err := vb.Vote(t.Context(), old, b, 3, Position{}); ok || !errors.Is(err, ErrOther) {
+		t.Error(ok, err)
+	}
+	id, err := vb.Found(t.Context(), "cell", 1, 1, []raft.ServerID{a, b})
+	if err != nil || id == old || va.Alone(id, 2) {
+		t.Errorf("%s after %s: alone: %v, %v", id, old, va.Alone(id, 2), err)
+	}
+	if ok, _ := va.Acknowledge(id, 2, 9, 8); ok {
+		t.Error("the new witness acknowledges by the word of the old one")
+	}
+}
+
+// What belongs to somebody else is not written over.
+func TestVoterTaken(t *testing.T) {
+	r, _, va, _ := found(t)
+	for _, value := range [][]byte{r.value, []byte("a letter"), make([]byte, valueMost+1)} {
+		r.value = value
+		if id, err := va.Found(t.Context(), "another cell", 1, 1, nil); !errors.Is(err, ErrTaken) {
+			t.Errorf("%.20q: %q, %v", value, id, err)
+		}
+	}
+}
+
+// Of all who ask for a term's vote at the same time one gets it, whatever becomes of answers.
+func TestVoterRace(t *testing.T) {
+	r, id, va, vb := found(t)
+	ctx, voters := t.Context(), map[raft.ServerID][]*Voter{a: {va, New(va.register)}, b: {vb, New(vb.register)}}
+	for term := range uint64(50) {
+		var wg sync.WaitGroup
+		var mu sync.Mutex
+		got := make(map[raft.ServerID]int)
+		for self, list := range voters {
+			for _, v := range list {
+				wg.Go(func() {
+					if ok, _, _ := v.Vote(ctx, id, self, term+2, Position{}); ok {
+						mu.Lock()
+						defer mu.Unlock()
+						got[self]++
+					}
+				})
+			}
+		}
+		if wg.Wait(); len(got) != 1 {
+			t.Fatalf("term %d: %v", term+2, got)
+		}
+		for self := range got {
+			for _, v := range voters[self] {
+				if v.Alone(id, term+2) && v.writer == r.note(t).Writer { // of two copies the later one
+					release(t, v, id, term+2, 1)
+					break
+				}
+			}
+		}
+	}
+}
+
+// blind replaces whatever there is.
+type blind struct{ slot }
+
+func (b *blind) Swap(ctx context.Context, _ string, value []byte) error {
+	_, version, _ := b.Load(ctx)
+	return b.slot.Swap(ctx, version, value)
+}
+
+// A store that does not compare would let both nodes go on alone. The cell makes no witness of it.
+func TestFoundProvesTheRegister(t *testing.T) {
+	if id, err := New(new(blind)).Found(t.Context(), "c", 1, 1, []raft.ServerID{a, b}); !errors.Is(err, proof.ErrUnsafe) {
+		t.Errorf("a witness of a store that does not compare: %q, %v", id, err)
+	}
+}

@@ -1,0 +1,348 @@
+package watch
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/state"
+	"github.com/chubbygo/chubby/internal/state/command"
+)
+
+// TestWatchHubModel has watches begin, look and end at random while revisions of several events are published, the leader
+// changes and snapshots come, with a history of a few events only. Each watch is compared with the list of everything: it
+// gets exactly what concerns it, whole revisions at a time, or is told that it lagged, which it must have.
+func TestWatchHubModel(t *testing.T) {
+	for seed := range uint64(200) {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { hubModel(t, rand.New(rand.NewPCG(seed, 0))) })
+	}
+}
+
+// modelWatch is a watch and what it is to give.
+type modelWatch struct {
+	*Watch
+	next    uint64 // first revision that it has not given
+	leaders int    // changes that it was not told of
+	jumped  bool
+	found   []state.Event // a copy of what it found last, which stays until it looks again
+}
+
+func hubModel(t *testing.T, rng *rand.Rand) {
+	const limit = 30 * (eventBytes + 8)
+	h := NewHub(1, limit)
+	paths := []string{"/", "/a", "/a/b", "/a/b/c", "/a/bb", "/ab", "/a/b/c/d"}
+	var all []state.Event // everything since the last snapshot
+	var base uint64       // its revision
+	var watches []*modelWatch
+	revision := uint64(1)
+
+	// oldest gives the oldest revision that is remembered whole.
+	oldest := func() uint64 {
+		size, r := int64(0), revision+1
+		for _, e := range slices.Backward(all) {
+			if size += eventSize(&e); size > limit {
+				return e.Revision + 1
+			}
+			r = e.Revision
+		}
+		return min(r, base+1)
+	}
+	want := func(w *modelWatch) (list []state.Event) {
+		for _, e := range all {
+			if e.Revision >= w.next && w.topic.key.covers(e.Path) {
+				list = append(list, e)
+			}
+		}
+		return list
+	}
+	look := func(w *modelWatch) (alive bool) {
+		for {
+			if !slices.Equal(w.Found, w.found) {
+				t.Fatalf("watch of %+v found %v, which became %v", w.topic.key, w.found, w.Found)
+			}
+			led, changed, _, err := w.Look()
+			w.found = slices.Clone(w.Found)
+			switch due := want(w); {
+			case err != nil:
+				// It may lag only if something was forgotten that it was to give, or of the past that it had not looked through.
+				forgotten := len(due) > 0 && due[0].Revision < oldest() || w.past < w.pastEnd && w.next < oldest()
+				if !errors.Is(err, fault.ErrLagged) || !w.jumped && !forgotten {
+					t.Fatalf("watch of %+v at %d: %v; due %v, remembered from %d", w.topic.key, w.next, err, due, oldest())
+				}
+				return false
+			case w.jumped:
+				t.Fatalf("watch of %+v goes on after a snapshot", w.topic.key)
+			case led:
+				if w.leaders == 0 {
+					t.Fatal("told of a leader without a change")
+				}
+				w.leaders = 0
+			case len(w.Found) > 0:
+				r := w.Found[0].Revision
+				n := 0
+				for n < len(due) && due[n].Revision == r {
+					n++
+				}
+				if n != len(w.Found) || due[0].Revision != r {
+					t.Fatalf("watch of %+v found %v, due %v", w.topic.key, w.Found, due)
+				}
+				for i, e := range w.Found {
+					if e.Path != due[i].Path || e.Kind != due[i].Kind {
+						t.Fatalf("watch of %+v found %v, due %v", w.topic.key, w.Found, due)
+					}
+				}
+				if w.next = r + 1; w.Done != r {
+					t.Fatalf("done is %d after revision %d", w.Done, r)
+				}
+			case changed != nil:
+				if len(due) > 0 || w.leaders > 0 {
+					t.Fatalf("watch of %+v found nothing, due %v and %d leaders", w.topic.key, due, w.leaders)
+				}
+				return true
+			}
+			if rng.IntN(4) == 0 {
+				return true // the loop's body takes its time
+			}
+		}
+	}
+	for range 400 {
+		switch n := rng.IntN(20); {
+		case n < 9: // a batch of some revisions
+			var batch []state.Event
+			for range rng.IntN(4) {
+				revision++
+				for range rng.IntN(4) {
+					e := state.Event{Kind: state.EventKind(1 + rng.IntN(6)), Path: paths[1+rng.IntN(len(paths)-1)], Revision: revision}
+					e = state.Told(e.Kind, e.Path, e.Revision, &command.Entry{Path: e.Path, Data: make([]byte, rng.IntN(8))})
+					batch = append(batch, e)
+				}
+				if rng.IntN(2) == 0 {
+					batch = append(batch, state.Event{Kind: state.SessionOpened, Revision: revision})
+				}
+			}
+			for _, e := range batch {
+				if e.Kind <= state.LockContended {
+					all = append(all, e)
+				}
+			}
+			h.Publish(revision, batch)
+			clear(batch) // its room is used again
+		case n < 12:
+			key := Key{paths[rng.IntN(len(paths))], rng.IntN(2) == 0}
+			from := uint64(0)
+			if rng.IntN(2) == 0 {
+				from = max(1, revision-min(revision, uint64(rng.IntN(25)))) + uint64(rng.IntN(3))
+			}
+			w, err := h.Register(key, from, revision, 10)
+			if err != nil {
+				full, past, future := len(watches) >= 10, from > 0 && from < oldest(), from > revision+1
+				if errors.Is(err, fault.ErrOverloaded) != full || !full && !past && !future {
+					t.Fatalf("register from %d at %d with %d watches, remembered from %d: %v", from, revision, len(watches), oldest(), err)
+				}
+				break
+			}
+			if from == 0 {
+				from = revision + 1
+			}
+			watches = append(watches, &modelWatch{Watch: w, next: from})
+		case n < 17 && len(watches) > 0:
+			i := rng.IntN(len(watches))
+			if !look(watches[i]) {
+				watches[i].Close()
+				watches = slices.Delete(watches, i, i+1)
+			}
+		case n == 17 && len(watches) > 0:
+			i := rng.IntN(len(watches))
+			watches[i].Close()
+			watches[i].Close() // the loop and its ctx may both end it
+			watches = slices.Delete(watches, i, i+1)
+		case n == 18:
+			h.LeaderChanged()
+			for _, w := range watches {
+				w.leaders++
+			}
+		case n == 19 && rng.IntN(4) == 0:
+			revision += uint64(rng.IntN(10))
+			h.Jumped(revision)
+			all, base = nil, revision
+			for _, w := range watches {
+				// One that has all up to the snapshot's revision missed nothing.
+				w.jumped = w.jumped || w.Done < revision
+				if rng.IntN(3) == 0 { // an observer reads the state and goes on
+					w.Rejoin()
+					w.next, w.jumped, w.leaders = revision+1, false, 0
+				}
+			}
+		}
+		if got := h.Count(); got != len(watches) {
+			t.Fatalf("%d watches, want %d", got, len(watches))
+		}
+	}
+	for _, w := range watches {
+		w.Close()
+	}
+	if h.mu.recursive != 0 || len(h.mu.topics) != 0 || h.Count() != 0 {
+		t.Errorf("%d recursive topics, %d topics, %d watches are left", h.mu.recursive, len(h.mu.topics), h.Count())
+	}
+}
+
+// What is seen through the root may be ahead of what was published, for the moment between the two. A watch made in
+// that moment is of what comes after the root, not of what is yet to be published of it.
+func TestWatchHubAhead(t *testing.T) {
+	h := NewHub(1, HistoryBytes)
+	w, err := h.Register(Key{"/", true}, 0, 3, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	h.Publish(3, []state.Event{{Kind: state.Created, Path: "/a", Revision: 2}, {Kind: state.Created, Path: "/b", Revision: 3}})
+	if _, changed, _, err := w.Look(); changed == nil || err != nil || len(w.Found) > 0 {
+		t.Errorf("found %v, %v, want nothing: it was readable before", w.Found, err)
+	}
+	h.Publish(4, []state.Event{{Kind: state.Created, Path: "/c", Revision: 4}})
+	if _, _, _, err := w.Look(); err != nil || len(w.Found) != 1 || w.Found[0].Path != "/c" {
+		t.Errorf("found %v, %v, want /c", w.Found, err)
+	}
+}
+
+// However many changes there were and however long nobody looked, memory is what the history may hold: neither it, nor
+// the topics, nor a watch that has delivered what it found keep anything older.
+func TestWatchHubForgets(t *testing.T) {
+	const limit = 100 * eventBytes
+	h := NewHub(1, limit)
+	var watches []*Watch
+	for _, key := range []Key{{"/", true}, {"/a", true}, {"/a", false}, {"/a/b", false}, {"/quiet", false}} {
+		w, err := h.Register(key, 0, 1, 10)
+		if err != nil {
+			t.Fatal(err)
+		}
+		watches = append(watches, w)
+	}
+	publish := func(revision uint64, path string) {
+		h.Publish(revision, []state.Event{{Kind: state.Created, Path: path, Revision: revision}})
+	}
+	publish(2, "/a/b")
+	for _, w := range watches[:4] {
+		if _, _, _, err := w.Look(); err != nil || len(w.Found) != 1 {
+			t.Fatalf("found %v, %v", w.Found, err)
+		}
+		if _, _, _, err := w.Look(); err != nil || w.Found[:1][0] != (state.Event{}) {
+			t.Errorf("%+v keeps %v", w.topic.key, w.Found[:1][0])
+		}
+	}
+	for r := uint64(3); r < 1000; r++ {
+		publish(r, "/a/b")
+	}
+	for r := uint64(1000); r < 2000; r++ {
+		publish(r, "/elsewhere")
+	}
+	if n := h.mu.history.end - h.mu.history.first; n > 100 || h.mu.bytes > limit {
+		t.Errorf("the history has %d events, %d bytes", n, h.mu.bytes)
+	}
+	for key, topic := range h.mu.topics {
+		if n := len(topic.log.numbers); uint64(n) > h.mu.history.end-h.mu.history.first || key.Path != "/" && n > 0 {
+			t.Errorf("%+v has %d events", key, n)
+		}
+	}
+	for _, w := range watches {
+		_, _, _, err := w.Look()
+		if quiet := w.topic.key.Path == "/quiet"; errors.Is(err, fault.ErrLagged) == quiet {
+			t.Errorf("%+v: %v", w.topic.key, err)
+		}
+	}
+}
+
+func BenchmarkWatchPublish(b *testing.B) {
+	for _, watches := range []int{0, 1, 100_000} {
+		b.Run(fmt.Sprintf("watches=%d", watches), func(b *testing.B) {
+			h := NewHub(1, HistoryBytes)
+			for i := range watches {
+				if _, err := h.Register(Key{[]string{"/a/b/c", "/a", "/"}[i%3], i%2 == 0}, 0, 1, watches); err != nil {
+					b.Fatal(err)
+				}
+			}
+			b.ReportAllocs()
+			revision := uint64(1)
+			for b.Loop() {
+				revision++
+				h.Publish(revision, []state.Event{state.Told(state.Modified, "/a/b/c", revision, &command.Entry{Data: make([]byte, 100)})})
+			}
+		})
+	}
+}
+
+// A watch that is registered when a snapshot's state is readable, and before the hub knows of it, misses nothing.
+func TestWatchHubJumpAfterRegistration(t *testing.T) {
+	h := NewHub(1, 1<<20)
+	register := func(seen uint64) *Watch {
+		w, err := h.Register(Key{Path: "/a"}, 0, seen, 10)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return w
+	}
+	early, late := register(1), register(20)
+	h.Jumped(20)
+	h.Publish(21, []state.Event{{Kind: state.Modified, Path: "/a", Revision: 21}})
+	if _, _, _, err := early.Look(); !errors.Is(err, fault.ErrLagged) {
+		t.Errorf("one that missed what led to the snapshot: %v", err)
+	}
+	if _, _, _, err := late.Look(); err != nil || len(late.Found) != 1 || late.Found[0].Revision != 21 {
+		t.Errorf("one that missed nothing: %v, %v", late.Found, err)
+	}
+}
+
+// A tree of very many entries is deleted at once. Whoever watches something else misses nothing, neither what came just
+// before, nor when he comes back for it; whoever watches the tree gets all of it, or is told that it was too much.
+func TestBurst(t *testing.T) {
+	const room = 100 // events
+	for _, entries := range []int{room - 10, room + 10} {
+		h := NewHub(1, room*(eventBytes+8))
+		watch := func(key Key, from uint64) *Watch {
+			w, err := h.Register(key, from, 0, 10)
+			if err != nil {
+				t.Fatalf("%d entries, %+v from %d: %v", entries, key, from, err)
+			}
+			return w
+		}
+		other, tree, above := watch(Key{"/other", false}, 0), watch(Key{"/t", true}, 0), watch(Key{"/", true}, 0)
+		const at = 32 // revision of the burst
+		for revision := uint64(2); revision < at; revision++ {
+			h.Publish(revision, []state.Event{{Kind: state.Modified, Path: "/other", Revision: revision}})
+		}
+		burst := []state.Event{{Kind: state.SessionEnded, Session: 1, Revision: at}}
+		for i := range entries {
+			burst = append(burst, state.Event{Kind: state.Deleted, Path: fmt.Sprintf("/t/%03d", i), Revision: at})
+		}
+		h.Publish(at, burst)
+		h.Publish(at+1, []state.Event{{Kind: state.Modified, Path: "/other", Revision: at + 1}})
+		for _, w := range []*Watch{other, watch(Key{"/other", true}, 2)} {
+			for revision := uint64(2); revision <= at+1; revision++ {
+				if revision == at {
+					continue
+				}
+				if _, _, _, err := w.Look(); err != nil || len(w.Found) != 1 || w.Found[0].Revision != revision {
+					t.Errorf("%d entries: a watch of something else at %d: %d events, %v", entries, revision, len(w.Found), err)
+				}
+			}
+		}
+		_, _, _, err := tree.Look()
+		if whole := entries < room; whole && (err != nil || len(tree.Found) != entries) || !whole && !errors.Is(err, fault.ErrLagged) {
+			t.Errorf("%d entries: a watch of the tree: %d events, %v", entries, len(tree.Found), err)
+		}
+		if entries < room {
+			continue
+		}
+		if _, _, _, err := above.Look(); !errors.Is(err, fault.ErrLagged) {
+			t.Errorf("a watch of everything: %v", err)
+		}
+		for _, key := range []Key{{"/t", false}, {"/t/001", false}, {"/", true}} {
+			if _, err := h.Register(key, at, 0, 10); !errors.Is(err, fault.ErrLagged) {
+				t.Errorf("%+v from then on: %v", key, err)
+			}
+			watch(key, at+1).Close()
+		}
+	}
+}

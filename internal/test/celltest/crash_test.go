@@ -1,0 +1,382 @@
+package celltest
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/frontend/health"
+	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/test/memnet"
+	"github.com/chubbygo/chubby/internal/transport"
+)
+
+// The least time after which a lease frees the lock of a holder that died.
+const leaseAtLeast = 9 * time.Second
+
+func releaseOnCrash(o *chubby.Options)         { o.ReleaseOnCrash = true }
+func dialReleaseOnCrash(o *chubby.DialOptions) { o.ReleaseOnCrash = true }
+
+// handOver has a holder and a successor for one lock.
+type handOver struct {
+	t       *testing.T
+	held    *chubby.Lock
+	granted chan time.Time
+}
+
+// newHandOver lets holder take the lock, and next wait for it.
+func newHandOver(t *testing.T, holder, next *chubby.Client, opts ...chubby.LockOption) *handOver {
+	t.Helper()
+	ctx := within(t, time.Hour)
+	held, err := holder.Lock(ctx, "/crash", opts...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := &handOver{t: t, held: held, granted: make(chan time.Time, 1)}
+	go func() {
+		if _, err := next.Lock(ctx, "/crash"); err == nil {
+			if held.Context().Err() == nil {
+				t.Error("two holders")
+			}
+			h.granted <- time.Now()
+		}
+	}()
+	time.Sleep(3 * time.Second)
+	return h
+}
+
+// want fails unless the successor gets the lock between least and most after the fault begins.
+func (h *handOver) want(least, most time.Duration, fault func()) {
+	h.t.Helper()
+	began := time.Now()
+	fault()
+	select {
+	case at := <-h.granted:
+		if took := at.Sub(began); took < least || took > most {
+			h.t.Errorf("the next holder began after %v, want %v to %v", took, least, most)
+		}
+	case <-time.After(time.Minute):
+		h.t.Error("nobody got the lock")
+	}
+}
+
+// roles returns the numbers of the cell leader and of two followers.
+func roles(cell *chubbytest.Cell) (leader, first, second int) {
+	leader = cell.Index(cell.Leader())
+	return leader, (leader + 1) % 3, (leader + 2) % 3
+}
+
+func TestCrashOfMember(t *testing.T) {
+	t.Run("follower", func(t *testing.T) {
+		inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+			_, a, b := roles(cell)
+			newHandOver(t, cell.Node(a).Client, cell.Node(b).Client).want(0, 50*time.Millisecond, func() { cell.Kill(a) })
+		}, releaseOnCrash)
+	})
+	t.Run("cell leader", func(t *testing.T) {
+		inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+			leader, a, _ := roles(cell)
+			newHandOver(t, cell.Node(leader).Client, cell.Node(a).Client).want(0, 2*time.Second, func() { cell.Kill(leader) })
+		}, releaseOnCrash)
+	})
+	t.Run("lock-delay", func(t *testing.T) {
+		inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+			_, a, b := roles(cell)
+			h := newHandOver(t, cell.Node(a).Client, cell.Node(b).Client, chubby.LockDelay(2*time.Second))
+			h.want(2*time.Second, 3*time.Second, func() { cell.Kill(a) })
+		}, releaseOnCrash)
+	})
+	t.Run("late proof", func(t *testing.T) {
+		inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+			_, a, b := roles(cell)
+			newHandOver(t, cell.Node(a).Client, cell.Node(b).Client).want(2*time.Second, 3*time.Second, func() {
+				cell.Partition([]int{a})
+				cell.Kill(a)
+				time.Sleep(2 * time.Second)
+				cell.Heal()
+			})
+		}, releaseOnCrash)
+	})
+	t.Run("witness", func(t *testing.T) {
+		inTwo(t, &register{}, func(t *testing.T, cell *chubbytest.Cell) {
+			leader := cell.Index(cell.Leader())
+			h := newHandOver(t, cell.Node(leader).Client, cell.Node(1-leader).Client)
+			h.want(0, 4*time.Second, func() { cell.Kill(leader) })
+		}, releaseOnCrash)
+	})
+}
+
+func TestCrashWithoutProofWaitsForTheLease(t *testing.T) {
+	for name, c := range map[string]struct {
+		option bool
+		fault  func(cell *chubbytest.Cell, holder int)
+	}{
+		"no option": {false, (*chubbytest.Cell).Kill},
+		"power cut": {true, (*chubbytest.Cell).Crash},
+		"frozen":    {true, (*chubbytest.Cell).Stall},
+		"cut off":   {true, func(cell *chubbytest.Cell, holder int) { cell.Partition([]int{holder}) }},
+		"older leader": {true, func(cell *chubbytest.Cell, holder int) {
+			hook.Part[*transport.Transport](cell.Leader()).Handle(wire.KindCrash, nil)
+			cell.Cut(holder, cell.Index(cell.Leader())) // only the follower gets the proof
+			cell.Kill(holder)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+				_, a, b := roles(cell)
+				h := newHandOver(t, cell.Node(a).Client, cell.Node(b).Client)
+				if n := cell.Node(b).Status().Lifelines; !c.option && n > 0 {
+					t.Errorf("%d lifelines without the option", n)
+				}
+				h.want(leaseAtLeast, 30*time.Second, func() { c.fault(cell, a) })
+			}, func(o *chubby.Options) { o.ReleaseOnCrash = c.option })
+		})
+	}
+}
+
+// The members need not have the option, and one of the two that watch may be gone.
+func TestCrashOfDialledClient(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		holder, next := cell.DialWith(dialReleaseOnCrash), cell.DialWith(dialReleaseOnCrash)
+		h := newHandOver(t, holder, next)
+		for i := range 3 {
+			cell.Restart(i)
+			time.Sleep(5 * time.Second)
+			if s := holder.CrashStatus(); !s.Covered || len(s.Lifelines) != 2 {
+				t.Errorf("after the restart of node %d: %+v", i, s)
+			}
+		}
+		h.want(0, 50*time.Millisecond, func() { cell.KillClient(holder) })
+
+		began := time.Now()
+		cell.CrashClient(next)
+		if _, err := cell.Node(0).Lock(within(t, time.Minute), "/crash"); err != nil || time.Since(began) < leaseAtLeast {
+			t.Errorf("after a power cut the lock was free in %v: %v", time.Since(began), err)
+		}
+	})
+}
+
+func TestCrashOfClientWithOneAddress(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		cell.Leader()
+		c := cell.DialWith(func(o *chubby.DialOptions) { o.ReleaseOnCrash, o.Addrs = true, o.Addrs[:1] })
+		time.Sleep(3 * time.Second)
+		if s := c.CrashStatus(); len(s.Lifelines) != 2 {
+			t.Errorf("%+v", s)
+		}
+	})
+}
+
+// The IDs of sessions can be guessed, so a process may name what is not its own.
+func TestCrashEndsOnlySessionsOfItsPrincipal(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		ctx := within(t, time.Minute)
+		_, a, b := roles(cell)
+		session, err := cell.Node(a).Session(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, principal := range []string{"client", cell.Node(a).Status().ID} {
+			err := memberOf(cell.Node(b)).ReportCrash(ctx, wire.Crash{Principal: principal, Sessions: []uint64{uint64(session.ID())}})
+			time.Sleep(time.Second)
+			if ended := session.Err() != nil; err != nil || ended != (principal != "client") {
+				t.Errorf("a crash of %s: the session has ended: %v; %v", principal, ended, err)
+			}
+		}
+	})
+}
+
+func TestCrashOfCellOfOne(t *testing.T) {
+	for _, option := range []bool{true, false} {
+		inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
+			ctx := within(t, time.Minute)
+			if _, err := cell.Node(0).Lock(ctx, "/own"); err != nil {
+				t.Fatal(err)
+			}
+			if s := cell.Node(0).CrashStatus(); s.Covered != option {
+				t.Errorf("%+v", s)
+			}
+			cell.Crash(0)
+			cell.Restart(0)
+			if _, err := cell.Node(0).TryLock(ctx, "/own"); (err == nil) != option {
+				t.Errorf("with ReleaseOnCrash %v, TryLock after the restart: %v", option, err)
+			}
+		}, func(o *chubby.Options) { o.ReleaseOnCrash = option })
+	}
+}
+
+// A client with the node's own certificate has its principal and its name, and lives on.
+func TestCrashOfCellOfOneSparesItsClients(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ca, pool := newCA(t)
+		config := &tls.Config{Certificates: []tls.Certificate{ca.issue(t, "n0")}, RootCAs: pool}
+		cell := chubbytest.NewCell(t, 1, releaseOnCrash, func(o *chubby.Options) { o.TLS = config })
+		ctx := within(t, time.Minute)
+		if _, err := cell.DialWith(func(o *chubby.DialOptions) { o.TLS = config }).Lock(ctx, "/client"); err != nil {
+			t.Fatal(err)
+		}
+		cell.Kill(0)
+		cell.Restart(0)
+		if _, err := cell.Node(0).TryLock(ctx, "/client"); !errors.Is(err, chubby.ErrLockHeld) {
+			t.Errorf("the lock of a client that lives: %v", err)
+		}
+	})
+}
+
+// In a larger cell the earlier process may still run, with a copy of the directory.
+func TestRestartProvesNothingInLargerCell(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		_, a, b := roles(cell)
+		newHandOver(t, cell.Node(a).Client, cell.Node(b).Client).want(leaseAtLeast, 30*time.Second, func() {
+			cell.Crash(a)
+			cell.Restart(a)
+		})
+	}, releaseOnCrash)
+}
+
+func TestCrashedMemberWithoutDiskIsRemoved(t *testing.T) {
+	for _, ofLeader := range []bool{false, true} {
+		inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+			leader, victim, stays := roles(cell)
+			if ofLeader {
+				victim = leader
+			}
+			time.Sleep(15 * time.Second)
+			cell.Kill(victim)
+			time.Sleep(2 * time.Second)
+			if members := cell.Node(stays).Status().Members; len(members) != 2 {
+				t.Errorf("members 2 s after the kill: %+v", members)
+			}
+			cell.Restart(victim)
+			if err := cell.Node(victim).WaitReady(within(t, 5*time.Second)); err != nil {
+				t.Errorf("the next process has no vote: %v", err)
+			}
+		}, releaseOnCrash, func(o *chubby.Options) { o.Expect = 3 })
+	}
+}
+
+func TestCrashedMemberWithDiskStays(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		leader, a, _ := roles(cell)
+		time.Sleep(3 * time.Second)
+		cell.Kill(a)
+		time.Sleep(5 * time.Second)
+		if members := cell.Node(leader).Status().Members; len(members) != 3 {
+			t.Errorf("members: %+v", members)
+		}
+	}, releaseOnCrash)
+}
+
+// crashLog is a log that a test reads while nodes write it.
+type crashLog struct {
+	mu    sync.Mutex
+	lines strings.Builder
+}
+
+func (l *crashLog) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.lines.Write(b)
+}
+
+func (l *crashLog) has(text string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return strings.Contains(l.lines.String(), text)
+}
+
+func hasMetric(n *chubby.Node, name string, value float64) bool {
+	return slices.ContainsFunc(n.Metrics(), func(m chubby.Metric) bool { return m.Name == name && m.Value == value })
+}
+
+func TestCrashIsTold(t *testing.T) {
+	var log crashLog
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		_, a, b := roles(cell)
+		id := cell.Node(a).Status().ID
+		newHandOver(t, cell.Node(a).Client, cell.Node(b).Client).want(0, time.Second, func() { cell.Kill(a) })
+		time.Sleep(time.Second)
+		for _, n := range cell.Nodes() {
+			o, err := n.Overview(within(t, time.Minute), "")
+			want := "the process of " + id + " ended, which held /crash"
+			if err != nil || len(o.Past) != 1 || health.Past(o.Past[0]) != want {
+				t.Errorf("the last hour: %+v, %v", o.Past, err)
+			}
+			if s := n.Status(); s.Crashed != 1 || s.Expired != 0 || !s.Crash.Covered || s.Lifelines != 1 {
+				t.Errorf("crashed %d, expired %d, %d lifelines, %+v", s.Crashed, s.Expired, s.Lifelines, s.Crash)
+			}
+			if !hasMetric(n, "chubby_sessions_crashed_total", 1) || !hasMetric(n, "chubby_crash_covered", 1) {
+				t.Errorf("metrics: %+v", n.Metrics())
+			}
+		}
+		if !log.has(`msg="session ended with its process"`) || log.has("session expired") {
+			t.Errorf("log:\n%s", log.lines.String())
+		}
+	}, releaseOnCrash, func(o *chubby.Options) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
+}
+
+// A Network of the user's may close what it has returned, so it carries no lifeline.
+func TestCrashNotCoveredIsTold(t *testing.T) {
+	var log crashLog
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		cell.Leader()
+		time.Sleep(3 * time.Second)
+		n := cell.Node(0)
+		const why = "the program has a Network of its own"
+		if s := n.Status().Crash; s.Covered || !strings.Contains(s.Trouble, why) || !hasMetric(n, "chubby_crash_covered", 0) {
+			t.Errorf("%+v", s)
+		}
+		if !log.has(why) {
+			t.Errorf("log:\n%s", log.lines.String())
+		}
+		var answers []chubby.Probed
+		for _, n := range cell.Nodes() {
+			answers = append(answers, chubby.Probed{Status: n.Status()})
+		}
+		answers[1].Status.UncoveredClients = []string{"10.0.0.9"}
+		report := health.Judge(answers, health.View{Now: time.Now()})
+		for _, want := range []string{"n0, n1 and n2 not covered", why, "10.0.0.9 have no lifeline: a proxy or NAT is in between"} {
+			if text := fmt.Sprintf("%+v", report); !strings.Contains(text, want) || !report.OK() {
+				t.Errorf("no %q in %s", want, text)
+			}
+		}
+
+		// A member with such a Network refuses, and its clients say so.
+		c := cell.DialWith(dialReleaseOnCrash)
+		time.Sleep(3 * time.Second)
+		if s := c.CrashStatus(); s.Covered || !strings.Contains(s.Trouble, "to n0, n1, n2: the member keeps no lifeline") {
+			t.Errorf("%+v", s)
+		}
+	}, releaseOnCrash, func(o *chubby.Options) {
+		o.Network = struct{ chubby.Network }{o.Network}
+		o.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	})
+}
+
+// Connections that are reset end lifelines and no session, and the lifelines come back.
+func TestBrokenLifelinesProveNothing(t *testing.T) {
+	var network *memnet.Net
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		leader, a, b := roles(cell)
+		h := newHandOver(t, cell.Node(a).Client, cell.Node(b).Client)
+		for _, other := range []int{leader, b, leader} {
+			network.Reset(fmt.Sprint("n", a), fmt.Sprint("n", other))
+			time.Sleep(2 * time.Second)
+		}
+		if err := context.Cause(h.held.Context()); err != nil {
+			t.Fatal(err)
+		}
+		h.want(0, 2*time.Second, func() { cell.Kill(a) })
+	}, releaseOnCrash, func(o *chubby.Options) { network = o.Network.(*memnet.Host).Net() })
+}

@@ -1,0 +1,566 @@
+package celltest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/fence"
+	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/test/memnet"
+)
+
+// deployment is a service whose replicas have nothing but a shared name: no disk, no fixed name of their own, no list. All of them
+// campaign for one leadership. Whoever gets it shows his sequencer to a resource, which refuses all that are older than one it knows.
+type deployment struct {
+	t    *testing.T
+	net  *memnet.Net
+	name string
+	lag  time.Duration                     // of the name's answers
+	via  func(memnet.Named) chubby.Network // nil: the name gives all addresses
+	pods []*pod
+	logs journals // of the last process of each name
+
+	mu struct {
+		sync.Mutex
+		named   []named // how the replicas changed, from what the name tells now to what they are
+		leading int     // functions of RunLeader that run
+		idle    time.Time
+		gap     time.Duration // the longest time in which nobody led, since the first did
+		seq     fence.Sequencer
+		guard   fence.Guard
+	}
+}
+
+type named struct {
+	since time.Time
+	hosts []string
+}
+
+type pod struct {
+	name  string
+	node  *chubby.Node
+	hooks *hook.Hooks
+	ended chan error // what RunLeader returned
+}
+
+func deploy(t *testing.T, replicas ...string) *deployment {
+	t.Helper()
+	d := &deployment{t: t, net: memnet.New(), name: "orders"}
+	d.mu.named = []named{{}}
+	t.Cleanup(func() { d.kill(d.pods...) })
+	d.start(replicas...)
+	if len(replicas) > 0 {
+		d.leads(2 * time.Second)
+		mustSet(t, d.pods[0].node, "/x", "kept")
+	}
+	return d
+}
+
+// publish has the name tell who is there, after its lag.
+func (d *deployment) publish() {
+	var hosts []string
+	for _, p := range d.pods {
+		hosts = append(hosts, p.name)
+	}
+	d.mu.Lock()
+	d.mu.named = append(d.mu.named, named{time.Now(), hosts})
+	d.mu.Unlock()
+	tell := func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		for len(d.mu.named) > 1 && time.Since(d.mu.named[1].since) >= d.lag {
+			d.mu.named = d.mu.named[1:]
+		}
+		d.net.Name(d.name, d.mu.named[0].hosts...)
+	}
+	if tell(); d.lag > 0 {
+		time.AfterFunc(d.lag, tell)
+	}
+}
+
+// start begins replicas, all at once.
+func (d *deployment) start(names ...string) (list []*pod) {
+	d.t.Helper()
+	for _, name := range names {
+		p := &pod{name: name, hooks: &hook.Hooks{}, ended: make(chan error, 1)}
+		d.pods, list = append(d.pods, p), append(list, p)
+	}
+	d.publish()
+	for _, p := range list {
+		host := memnet.Named{Host: d.net.Host(p.name)}
+		o := chubby.Options{ID: p.name, Listen: ":8900", Join: []string{d.name + ":8900"}, Expect: 3, AutoReplace: 5 * time.Second, Network: host, Hooks: p.hooks}
+		if d.via != nil {
+			o.Network = d.via(host)
+		}
+		d.logs.options(&o)
+		var err error
+		if p.node, err = chubby.Open(o); err != nil {
+			d.t.Fatal(err)
+		}
+		go func() { p.ended <- p.node.RunLeader(context.Background(), "/orders/leader", []byte(p.name), d.lead) }()
+	}
+	return list
+}
+
+func (d *deployment) lead(ctx context.Context, l *chubby.Leadership) error {
+	d.mu.Lock()
+	if d.mu.leading++; d.mu.leading > 1 {
+		d.t.Error("two lead at once")
+	}
+	if d.mu.seq = l.Sequencer(); !d.mu.idle.IsZero() {
+		d.mu.gap = max(d.mu.gap, time.Since(d.mu.idle))
+	}
+	if err := d.mu.guard.Check(d.mu.seq); err != nil {
+		d.t.Errorf("a resource refuses who leads: %v", err)
+	}
+	d.mu.Unlock()
+	<-ctx.Done()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.mu.leading--
+	d.mu.idle = time.Now()
+	return nil
+}
+
+// stop has programs close their nodes on SIGTERM, each some milliseconds after the one before. Nobody waits long for that.
+func (d *deployment) stop(pods ...*pod) {
+	d.t.Helper()
+	began := time.Now()
+	var all sync.WaitGroup
+	for _, p := range pods {
+		all.Go(func() {
+			if err := p.node.Close(); err != nil || p.node.Err() != nil {
+				d.t.Errorf("%s closed: %v, %v", p.name, err, p.node.Err())
+			}
+		})
+		time.Sleep(3 * time.Millisecond)
+	}
+	all.Wait()
+	if took := time.Since(began); took > time.Second {
+		d.t.Errorf("%d were closed in %v", len(pods), took)
+	}
+	d.gone(pods)
+}
+
+// update replaces all replicas one after the other, each when the next one is ready.
+func (d *deployment) update() {
+	d.t.Helper()
+	for i, old := range d.pods {
+		d.ready(5*time.Second, d.start(fmt.Sprint("next", i))...)
+		d.stop(old)
+		d.leads(time.Second)
+	}
+}
+
+// kill ends replicas without a word.
+func (d *deployment) kill(pods ...*pod) {
+	pods = slices.Clone(pods)
+	for _, p := range pods {
+		p.hooks.Abrupt.Store(true)
+		_ = p.node.Close()
+	}
+	d.gone(pods)
+}
+
+func (d *deployment) gone(pods []*pod) {
+	d.pods = slices.DeleteFunc(slices.Clone(d.pods), func(p *pod) bool { return slices.Contains(pods, p) })
+	d.publish()
+}
+
+// ready waits until replicas are.
+func (d *deployment) ready(most time.Duration, pods ...*pod) {
+	d.t.Helper()
+	ctx := within(d.t, most)
+	for _, p := range pods {
+		if err := p.node.WaitReady(ctx); err != nil {
+			d.t.Fatalf("%s: %v", p.name, err)
+		}
+	}
+}
+
+func (d *deployment) leaders() int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.mu.leading
+}
+
+// leads waits until a replica leads the others.
+func (d *deployment) leads(most time.Duration) {
+	d.t.Helper()
+	for began := time.Now(); d.leaders() == 0; time.Sleep(10 * time.Millisecond) {
+		if time.Since(began) > most {
+			d.t.Fatalf("nobody leads after %v; %s waits for: %s", most, d.pods[0].name, d.pods[0].node.Status().Waits)
+		}
+	}
+}
+
+// serves waits until the cell takes a write, and has what it had.
+func (d *deployment) serves(most time.Duration) {
+	d.t.Helper()
+	if _, err := d.pods[0].node.Set(within(d.t, most), "/y", nil); err != nil {
+		d.t.Fatalf("after %v: %v", most, err)
+	}
+	wantGet(d.t, d.pods[0].node, "/x", "kept")
+}
+
+// whole waits until all replicas are the members of one cell, and as many as may have votes.
+func (d *deployment) whole(most time.Duration) {
+	d.t.Helper()
+	for began := time.Now(); ; time.Sleep(100 * time.Millisecond) {
+		lacks := ""
+		for _, p := range d.pods {
+			s := p.node.Status()
+			voters := 0
+			for _, m := range s.Members {
+				if m.Voter {
+					voters++
+				}
+			}
+			if !s.Ready || len(s.Members) != len(d.pods) || voters != min(len(d.pods), 7) {
+				lacks = fmt.Sprintf("%s of %d replicas has %d members, %d with votes, and waits for %q", p.name, len(d.pods), len(s.Members), voters, s.Waits)
+			}
+		}
+		if lacks == "" {
+			return
+		}
+		if time.Since(began) > most {
+			d.t.Fatalf("after %v %s", most, lacks)
+		}
+	}
+}
+
+// Three replicas that start within a second have a leader in less than two. An update replaces them one after the other: the cell keeps
+// what it knows, and is never without a leader for a second.
+func TestDeployment(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := deploy(t)
+		for _, name := range []string{"a", "b", "c"} {
+			d.start(name)
+			time.Sleep(300 * time.Millisecond)
+		}
+		d.leads(1100 * time.Millisecond)
+		mustSet(t, d.pods[0].node, "/x", "kept")
+		d.update()
+		d.serves(time.Second)
+		d.whole(time.Second)
+		if d.mu.gap > time.Second {
+			t.Errorf("nobody led for %v", d.mu.gap)
+		}
+	})
+}
+
+// The same update of a program that dies at SIGTERM, without Close. Each step waits until the dead one has no vote any more: two steps
+// at once would leave two of four. The leadership waits for the lease.
+func TestDeploymentWithoutClose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := deploy(t, "a", "b", "c")
+		for i, old := range d.pods {
+			d.ready(10*time.Second, d.start(fmt.Sprint("next", i))...)
+			d.kill(old)
+			d.serves(3 * time.Second)
+		}
+		d.leads(15 * time.Second)
+		d.whole(10 * time.Second)
+	})
+}
+
+// A container that is killed comes back under its name, with nothing in its memory, and has its place again at once.
+func TestDeploymentRestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := deploy(t, "a", "b", "c")
+		for _, p := range d.pods {
+			d.kill(p)
+			d.serves(3 * time.Second)
+			d.ready(5*time.Second, d.start(p.name)...)
+		}
+		d.whole(time.Second)
+		// The leader looks at the members once a second, so the line may come after c is ready.
+		var told []string
+		for began := time.Now(); !slices.Contains(told, `level=INFO msg="member replaced" member=c by=restart`); {
+			if time.Since(began) > 2*time.Second {
+				t.Fatalf("nobody tells that c has its place again:\n%s", strings.Join(told, "\n"))
+			}
+			time.Sleep(100 * time.Millisecond)
+			for _, p := range d.pods {
+				told = append(told, d.logs.take(p.name)...)
+			}
+		}
+	})
+}
+
+// Down to one at once, up to seven and ten, down to one again, to nothing, and up again.
+func TestDeploymentScales(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := deploy(t, "a", "b", "c")
+		d.stop(d.pods[:2]...)
+		d.leads(time.Second)
+		d.serves(time.Second)
+		d.start("d", "e", "f", "g", "h", "i")
+		d.ready(10*time.Second, d.pods...)
+		d.whole(time.Second)
+		d.start("j", "k", "l")
+		d.ready(10*time.Second, d.pods...) // there is no vote for them
+		d.whole(time.Second)
+		d.stop(d.pods[:3]...)
+		d.whole(5 * time.Second)
+		d.stop(d.pods[1:]...)
+		d.leads(time.Second)
+		d.serves(time.Second)
+		d.stop(d.pods...)
+		d.start("m", "n", "o")
+		d.leads(2 * time.Second)
+		if _, err := d.pods[0].node.Get(within(t, time.Minute), "/x"); !errors.Is(err, chubby.ErrNotFound) {
+			t.Errorf("a new cell knows of the last one: %v", err)
+		}
+	})
+}
+
+// Two of five are evicted at once, with and without Close.
+func TestDeploymentEvictions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := deploy(t, "a", "b", "c", "d", "e")
+		d.stop(d.pods[:2]...)
+		d.leads(time.Second)
+		d.ready(5*time.Second, d.start("f", "g")...)
+		d.kill(d.pods[:2]...)
+		d.serves(3 * time.Second)
+		d.ready(10*time.Second, d.start("h", "i")...)
+		d.whole(5 * time.Second) // the dead are listed, without votes, until AutoReplace
+	})
+}
+
+// All answers of the name are half a minute old. A cell that runs does not care. Founding one waits until nobody is named who has gone.
+func TestDeploymentOldNames(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := deploy(t)
+		d.lag = 30 * time.Second
+		d.start("a", "b", "c")
+		d.leads(40 * time.Second)
+		mustSet(t, d.pods[0].node, "/x", "kept")
+		d.update()
+		d.serves(time.Second)
+		d.stop(d.pods...)
+		d.start("d", "e", "f")
+		d.leads(40 * time.Second)
+	})
+}
+
+// partial gives three addresses of a name at a time, and others each time.
+type partial struct{ memnet.Named }
+
+func (n partial) LookupHost(ctx context.Context, name string) (hook.Hosts, error) {
+	hosts, err := n.Named.LookupHost(ctx, name)
+	rand.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
+	return hosts[:min(len(hosts), 3)], err
+}
+
+// A name tells three of five at a time, and others each time: they found one cell all the same.
+func TestDeploymentPartialNames(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := deploy(t)
+		d.via = func(n memnet.Named) chubby.Network { return partial{n} }
+		d.start("a", "b", "c", "d", "e")
+		d.leads(time.Minute)
+		d.ready(10*time.Second, d.pods...)
+		d.whole(time.Second)
+	})
+}
+
+// A cut, and the orchestrator starts others on the side of the minority. The name tells of all, so nobody founds beside the majority,
+// and the one who is cut off does not give it up. After the cut he learns that his place was given away.
+func TestDeploymentCut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := deploy(t, "a", "b", "c")
+		left := d.pods[2]
+		d.net.Partition([]string{"a", "b"}, []string{"c", "d", "e"})
+		fresh := d.start("d", "e")
+		time.Sleep(25 * time.Second)
+		if err := left.node.Err(); err != nil || d.leaders() != 1 {
+			t.Errorf("%d lead; %v", d.leaders(), err)
+		}
+		d.net.Heal()
+		d.ready(30*time.Second, fresh...)
+		err := <-left.ended
+		if !errors.Is(err, chubby.ErrRemoved) || !errors.Is(err, chubby.ErrClosed) {
+			t.Errorf("who was cut off ends with %v", err)
+		}
+		d.kill(left)
+		d.ready(5*time.Second, d.start("c")...)
+		d.serves(time.Second)
+	})
+}
+
+// Two of three are killed at once, and others come. The third one ends when it knows that they are gone and all whom it served have lost
+// their locks, and its process starts again. Then there is a new cell, whose leader a resource prefers to the old one.
+func TestDeploymentMostKilled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := deploy(t, "a", "b", "c")
+		left, old := d.pods[2], d.mu.seq
+		c, err := chubby.Dial(within(t, time.Minute), chubby.DialOptions{Addrs: []string{"c:8900"}, Network: d.net.Host("client")})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		held, err := c.Lock(within(t, time.Minute), "/held")
+		if err != nil {
+			t.Fatal(err)
+		}
+		d.kill(d.pods[:2]...)
+		d.start("d", "e")
+		select {
+		case err := <-left.ended:
+			if !errors.Is(err, chubby.ErrNoQuorum) || !errors.Is(err, chubby.ErrClosed) {
+				t.Errorf("RunLeader returned %v", err)
+			}
+		case <-time.After(time.Minute):
+			t.Fatalf("it goes on, and waits for: %s", left.node.Status().Waits)
+		}
+		if held.Context().Err() == nil {
+			t.Error("a new cell may begin while somebody holds a lock of the lost one")
+		}
+		d.kill(left)
+		d.start("c")
+		d.leads(3 * time.Second)
+		if err := d.mu.guard.Check(old); err == nil {
+			t.Error("a resource takes what the leader of the lost cell sends")
+		}
+	})
+}
+
+// Two groups that are told of themselves alone found two cells, and each has a leader. When they are told of each other the older cell
+// ends.
+func TestDeploymentTwoCells(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		older := deploy(t, "a", "b", "c")
+		later := deploy(t)
+		later.net, later.name = older.net, "later"
+		later.start("d", "e", "f")
+		later.leads(2 * time.Second)
+		if err := later.mu.guard.Check(older.mu.seq); err == nil {
+			t.Error("the leader of the older cell may write after that of the later one")
+		}
+		for _, name := range []string{older.name, later.name} {
+			older.net.Name(name, "a", "b", "c", "d", "e", "f")
+		}
+		for _, p := range older.pods {
+			if err := <-p.ended; !errors.Is(err, chubby.ErrWrongCell) {
+				t.Errorf("%s ends with %v", p.name, err)
+			}
+		}
+		if older.leaders() != 0 || later.leaders() != 1 {
+			t.Errorf("%d lead in the older cell, %d in the later one", older.leaders(), later.leaders())
+		}
+	})
+}
+
+// An orchestrator keeps three replicas, and whatever may happen to them does: never do two lead at once, and when it is quiet again one
+// does, of a cell that has all three. -long makes half a minute an hour, of twenty seeds; -seed chooses one.
+func TestDeploymentTrouble(t *testing.T) {
+	seeds, last := []uint64{1}, 30*time.Second
+	if *long {
+		last = time.Hour
+		for seed := range uint64(19) {
+			seeds = append(seeds, seed+2)
+		}
+	}
+	if *histSeed != 0 {
+		seeds = []uint64{*histSeed}
+	}
+	for _, seed := range seeds {
+		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { trouble(t, seed, last) })
+		})
+	}
+}
+
+func trouble(t *testing.T, seed uint64, last time.Duration) {
+	r := rand.New(rand.NewPCG(seed, 1))
+	d := deploy(t)
+	if seed%2 == 0 {
+		d.lag = 30 * time.Second
+	}
+	began, names := time.Now(), 0
+	note := func(format string, args ...any) {
+		t.Logf("%v %s", time.Since(began).Round(time.Second), fmt.Sprintf(format, args...))
+	}
+	fresh := func() *pod {
+		names++
+		return d.start(fmt.Sprint("p", names))[0]
+	}
+	// live lets time pass, and starts again what has ended by itself.
+	live := func(last time.Duration) {
+		for end := time.Now().Add(last); time.Now().Before(end); time.Sleep(500 * time.Millisecond) {
+			for _, p := range d.pods {
+				if err := p.node.Err(); err != nil {
+					note("%s ended: %v", p.name, err)
+					d.kill(p)
+					d.start(p.name)
+				}
+			}
+		}
+	}
+	upTo := func(most time.Duration) time.Duration { return time.Duration(r.Int64N(int64(most))) }
+	for range 3 {
+		fresh()
+		live(upTo(5 * time.Second))
+	}
+	for time.Since(began) < last {
+		live(upTo(time.Minute))
+		p := d.pods[r.IntN(len(d.pods))]
+		switch what := r.IntN(12); {
+		case what < 3:
+			note("%s is killed, and comes back", p.name)
+			d.kill(p)
+			live(upTo(10 * time.Second))
+			d.start(p.name)
+		case what < 6:
+			note("%s is killed, and another comes", p.name)
+			d.kill(p)
+			live(upTo(10 * time.Second))
+			fresh()
+		case what < 8:
+			note("%s is evicted", p.name)
+			_ = p.node.Close()
+			d.gone([]*pod{p})
+			live(upTo(10 * time.Second))
+			fresh()
+		case what < 10:
+			note("an update")
+			for _, old := range d.pods {
+				next := fresh()
+				for end := time.Now().Add(2 * time.Minute); !next.node.Status().Ready && time.Now().Before(end); {
+					live(500 * time.Millisecond)
+				}
+				_ = old.node.Close()
+				d.gone([]*pod{old})
+			}
+			d.kill(d.pods[3:]...) // those that were started again meanwhile
+		case what < 11:
+			cut := upTo(2 * time.Minute)
+			note("%s is cut off for %v", p.name, cut.Round(time.Second))
+			d.net.Partition([]string{p.name})
+			live(cut)
+			d.net.Heal()
+		default:
+			note("two are killed at once")
+			d.kill(d.pods[:2]...)
+			live(upTo(10 * time.Second))
+			fresh()
+			fresh()
+		}
+	}
+	note("quiet")
+	live(time.Minute)
+	d.leads(0)
+	d.whole(0)
+}

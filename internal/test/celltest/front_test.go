@@ -1,0 +1,78 @@
+package celltest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/state/level"
+	"github.com/chubbygo/chubby/internal/test/memnet"
+	"github.com/chubbygo/chubby/internal/transport"
+)
+
+// front is a member as a dialled client sees it. It hands the client's calls to a node, with the faults that a test wants.
+type front struct {
+	*transport.Transport
+	node string      // its address
+	away atomic.Bool // it is out of touch with the cell leader
+	late atomic.Bool // its answers to writes do not arrive
+	full atomic.Bool // it has no place for the next client that makes it its home
+	busy atomic.Bool // it has no place for reads and writes
+}
+
+func newFront(t *testing.T, net *memnet.Host, node string) *front {
+	t.Helper()
+	f := &front{node: node}
+	var err error
+	f.Transport, err = transport.New(transport.Config{
+		Network: net, Listen: ":0", Heartbeat: time.Second, Level: level.Release, ClientHandler: f.admit, Logger: slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.SetCell([16]byte{1})
+	t.Cleanup(func() { _ = f.Close() })
+	return f
+}
+
+func (f *front) admit(s *transport.Stream) (transport.ClientHandler, error) {
+	node, err := f.DialClient(f.Life(), f.node, new(transport.Turns), func(kind byte, payload []byte) {
+		s.Push(kind, func(b []byte) []byte { return append(b, payload...) })
+	})
+	return &frontClient{f, node}, err
+}
+
+type frontClient struct {
+	f    *front
+	node *transport.Stream
+}
+
+func (g *frontClient) Leave() { g.node.Fail(errors.New("the client has left")) }
+
+func (g *frontClient) Call(ctx context.Context, k wire.Kind, payload []byte, send func(context.Context, []byte) error) error {
+	switch {
+	case k == wire.KindContact && g.f.away.Load():
+		return send(ctx, wire.AppendContact(nil, new(wire.Contact)))
+	case k == wire.KindQuery && g.f.away.Load():
+		return chubby.ErrNoLeader
+	case g.f.busy.Load() && (k == wire.KindPropose || k == wire.KindQuery || k == wire.KindPeek || k == wire.KindWatch):
+		return fmt.Errorf("%w: too many calls are running", chubby.ErrOverloaded)
+	case k == wire.KindTrack && g.f.full.CompareAndSwap(true, false):
+		return fmt.Errorf("%w: too many calls are running", chubby.ErrOverloaded)
+	}
+	answer, err := g.node.Call(ctx, k, payload)
+	if err != nil {
+		return err
+	}
+	if (k == wire.KindPropose || k == wire.KindUrgent) && g.f.late.Load() {
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	return send(ctx, answer)
+}

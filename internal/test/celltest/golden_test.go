@@ -1,0 +1,432 @@
+package celltest
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/fence"
+	"github.com/chubbygo/chubby/internal/hook"
+)
+
+// What the first release wrote is opened by every later one. testdata/golden/v1/README.md says how it was made.
+const (
+	goldenFiles  = "../../../testdata/golden/v1"
+	goldenBackup = goldenFiles + "/backup"
+	goldenBoot   = "golden" // the run of the machine in which the directories were made
+)
+
+func goldenOptions(dir string) chubby.Options {
+	return chubby.Options{ID: "a", Cell: "golden", Dir: dir, Hooks: &hook.Hooks{Boot: goldenBoot}}
+}
+
+// A directory of the first format has everything: entries with all their numbers, sessions with their locks and queues,
+// sequencers, texts of handles. It does so on a machine with other pages too, and it can be recovered.
+func TestGoldenDirectories(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		pages int // 0 = as it is
+	}{{"closed", 0}, {"killed", 0}, {"killed", 16 << 10}, {"relaxed", 0}} {
+		t.Run(fmt.Sprintf("%s/pages=%d", c.name, c.pages), func(t *testing.T) {
+			t.Parallel() // it waits for the disk
+			dir := t.TempDir()
+			unpack(t, filepath.Join(goldenFiles, c.name), dir)
+			if c.pages > 0 {
+				for _, file := range []string{"log.db", "snap.db"} {
+					repage(t, filepath.Join(dir, file), c.pages)
+				}
+			}
+			if n := entriesIn(t, filepath.Join(dir, "log.db")); (n < 20) != (c.name != "closed") {
+				t.Errorf("log.db has %d entries; the others are to be in the journal, unless the node was closed", n)
+			}
+			want := readText(t, filepath.Join(goldenFiles, c.name+".txt"))
+			n := openNode(t, goldenOptions(dir))
+			if err := n.WaitReady(within(t, time.Minute)); err != nil {
+				t.Fatal(err)
+			}
+			if got := describeEntries(t, n) + describeLocks(t, n); got != want {
+				t.Errorf("got\n%s\nwant\n%s", got, want)
+			}
+			wantSequencers(t, n, true)
+			wantHandle(t, n)
+			mustSet(t, n, "/after", "x")
+			n.Close()
+			if err := chubby.Recover(dir); err != nil {
+				t.Fatal(err)
+			}
+			n = openNode(t, goldenOptions(dir))
+			if err := n.Delete(within(t, time.Minute), "/after"); err != nil {
+				t.Fatal(err)
+			}
+			wantLasting(t, n, want)
+		})
+	}
+}
+
+// A relaxed directory whose machine went down counts as lost, unless it is recovered.
+func TestGoldenLostMachine(t *testing.T) {
+	dir := t.TempDir()
+	unpack(t, filepath.Join(goldenFiles, "relaxed"), dir)
+	o := goldenOptions(dir)
+	o.Hooks = &hook.Hooks{Boot: "another"}
+	if n, err := chubby.Open(o); !errors.Is(err, chubby.ErrCorrupt) {
+		t.Fatalf("%v, %v", n, err)
+	}
+	if err := chubby.Recover(dir); err != nil {
+		t.Fatal(err)
+	}
+	wantLasting(t, openNode(t, o), readText(t, goldenFiles+"/relaxed.txt"))
+}
+
+// A backup of the first format can be restored.
+func TestGoldenBackup(t *testing.T) {
+	b, err := os.ReadFile(goldenBackup)
+	if err != nil {
+		t.Fatal(err)
+	}
+	o := goldenOptions(filepath.Join(t.TempDir(), "a"))
+	if err := chubby.Restore(bytes.NewReader(b), o); err != nil {
+		t.Fatal(err)
+	}
+	wantLasting(t, openNode(t, o), readText(t, goldenFiles+"/closed.txt"))
+}
+
+// wantLasting checks that a new epoch has what does not belong to sessions, of a cell that was described as old.
+func wantLasting(t *testing.T, n *chubby.Node, old string) {
+	t.Helper()
+	var want strings.Builder
+	for line := range strings.Lines(old) {
+		if strings.HasPrefix(line, "/") && !strings.Contains(line, " ephemeral") {
+			want.WriteString(line)
+		}
+	}
+	if got := describeEntries(t, n); got != want.String() {
+		t.Errorf("after a new epoch: got\n%s\nwant\n%s", got, want.String())
+	}
+	wantSequencers(t, n, false)
+	if err := n.Check(within(t, time.Minute)); err != nil {
+		t.Error(err)
+	}
+}
+
+// wantSequencers checks the sequencers that the cell has in its files: that of a lock that was held when the files were
+// made, and an older one.
+func wantSequencers(t *testing.T, n *chubby.Node, held bool) {
+	t.Helper()
+	for path, want := range map[string]bool{"/sequencers/held": held, "/sequencers/stale": false} {
+		e, err := n.Get(within(t, time.Minute), path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s, err := fence.Parse(string(e.Data))
+		if err != nil {
+			t.Fatalf("%s: %v", path, err)
+		}
+		if err := n.CheckSequencer(within(t, time.Minute), s); (err == nil) != want || err != nil && !errors.Is(err, chubby.ErrStaleSequencer) {
+			t.Errorf("%s: %v", path, err)
+		}
+	}
+}
+
+// wantHandle opens the handle whose text the cell has in a file.
+func wantHandle(t *testing.T, n *chubby.Node) {
+	t.Helper()
+	ctx := within(t, time.Minute)
+	e, err := n.Get(ctx, "/handle")
+	if err != nil {
+		t.Fatal(err)
+	}
+	h, err := n.ParseHandle(ctx, string(e.Data))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if e, err := h.GetContentsAndStat(ctx); err != nil || e.Path != "/config" {
+		t.Errorf("the handle is on %+v, %v", e, err)
+	}
+}
+
+// describeEntries writes down every entry with all its numbers.
+func describeEntries(t *testing.T, n *chubby.Node) string {
+	t.Helper()
+	all := tree(t, n)
+	var b strings.Builder
+	for _, path := range slices.Sorted(maps.Keys(all)) {
+		s := all[path].Stat
+		fmt.Fprintf(&b, "%s instance=%d generation=%d lock=%d acl=%d revision=%d", path, s.Instance, s.Generation, s.LockGeneration, s.ACLGeneration, s.Revision)
+		if s.Ephemeral {
+			b.WriteString(" ephemeral")
+		}
+		if s.Dir {
+			fmt.Fprintf(&b, " children=%d\n", s.Children)
+		} else {
+			fmt.Fprintf(&b, " size=%d checksum=%x %.30q\n", s.Size, s.Checksum, all[path].Data)
+		}
+	}
+	return b.String()
+}
+
+// describeLocks writes down the sessions and locks that fillGolden left.
+func describeLocks(t *testing.T, n *chubby.Node) string {
+	t.Helper()
+	s := n.Status()
+	b := fmt.Appendf(nil, "epoch=%d sessions=%d locks=%d waiters=%d\n", s.Epoch, s.Sessions, s.Locks, s.Waiters)
+	for _, path := range []string{"/done", "/lock", "/primary", "/shared"} {
+		l, err := n.LockInfo(within(t, time.Minute), path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		b = fmt.Appendf(b, "lock %s generation=%d waiters=%d", path, l.Generation, l.Waiters)
+		for _, h := range l.Holders {
+			b = fmt.Appendf(b, " %v %d %q since=%d", l.Mode, h.Session, h.Name, h.Since)
+		}
+		b = append(b, '\n')
+	}
+	return string(b)
+}
+
+func unpack(t *testing.T, from, to string) {
+	t.Helper()
+	files, err := filepath.Glob(filepath.Join(from, "*.gz"))
+	if err != nil || len(files) != 3 {
+		t.Fatalf("%s has %q, %v", from, files, err)
+	}
+	for _, file := range files {
+		packed, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		z, err := gzip.NewReader(bytes.NewReader(packed))
+		if err != nil {
+			t.Fatal(err)
+		}
+		b, err := io.ReadAll(z)
+		if err != nil {
+			t.Fatal(err)
+		}
+		writeSparse(t, filepath.Join(to, strings.TrimSuffix(filepath.Base(file), ".gz")), b)
+	}
+}
+
+// writeSparse leaves out what is zero: bolt's files grow by 16 MiB.
+func writeSparse(t *testing.T, path string, b []byte) {
+	t.Helper()
+	f, err := os.Create(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = f.Truncate(int64(len(b)))
+	zeros := make([]byte, 4096)
+	for at := 0; at < len(b) && err == nil; at += len(zeros) {
+		if page := b[at:min(at+len(zeros), len(b))]; !bytes.Equal(page, zeros[:len(page)]) {
+			_, err = f.WriteAt(page, int64(at))
+		}
+	}
+	if err := errors.Join(err, f.Close()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// repage writes a bolt file anew as a machine with pages of another size does.
+func repage(t *testing.T, path string, size int) {
+	t.Helper()
+	from, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true, Timeout: time.Minute})
+	if err != nil {
+		t.Fatal(err)
+	}
+	to, err := bbolt.Open(path+".new", 0o600, &bbolt.Options{PageSize: size, NoFreelistSync: true, Timeout: time.Minute})
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = bbolt.Compact(to, from, 0)
+	for range 2 { // no meta page is left that lists free pages
+		err = errors.Join(err, to.Update(func(*bbolt.Tx) error { return nil }))
+	}
+	if err := errors.Join(err, from.Close(), to.Close(), os.Rename(path+".new", path)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// entriesIn counts the log entries in a log.db.
+func entriesIn(t *testing.T, path string) (n int) {
+	t.Helper()
+	db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true, Timeout: time.Minute})
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = db.View(func(tx *bbolt.Tx) error {
+		n = tx.Bucket([]byte("logs")).Stats().KeyN
+		return nil
+	})
+	if err := errors.Join(err, db.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return n
+}
+
+const goldenEnv = "CHUBBY_GOLDEN"
+
+// With -golden it makes those of the directories above, and the backup, that are missing. Nothing is ever written over.
+func TestMakeGolden(t *testing.T) {
+	if kind, dir, ok := strings.Cut(os.Getenv(goldenEnv), ":"); ok {
+		makeGolden(t, kind, dir)
+		return
+	}
+	if !*golden {
+		t.Skip("the files are made once")
+	}
+	for _, name := range []string{"closed", "killed", "relaxed"} {
+		to := filepath.Join(goldenFiles, name)
+		if _, err := os.Stat(to); err == nil {
+			continue
+		}
+		dir := filepath.Join(t.TempDir(), name)
+		maker := exec.Command(os.Args[0], "-test.run=^TestMakeGolden$", "-test.v")
+		maker.Env = append(os.Environ(), goldenEnv+"="+name+":"+dir)
+		said, err := maker.CombinedOutput()
+		if killed := name != "closed"; killed == maker.ProcessState.Success() || killed && maker.ProcessState.Exited() {
+			t.Fatalf("the maker of %s: %v\n%s", name, err, said)
+		}
+		if err := errors.Join(os.Mkdir(to, 0o755), os.Rename(dir+".txt", to+".txt")); err != nil {
+			t.Fatal(err)
+		}
+		for _, file := range []string{"log.db", "journal", "snap.db"} {
+			pack(t, filepath.Join(dir, file), filepath.Join(to, file+".gz"))
+		}
+	}
+}
+
+func pack(t *testing.T, from, to string) {
+	t.Helper()
+	b, err := os.ReadFile(from)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var packed bytes.Buffer
+	z, _ := gzip.NewWriterLevel(&packed, gzip.BestCompression) // that level there is
+	_, err = z.Write(b)
+	if err := errors.Join(err, z.Close()); err != nil {
+		t.Fatal(err)
+	}
+	writeOnce(t, to, packed.Bytes())
+}
+
+func writeOnce(t *testing.T, path string, b []byte) {
+	t.Helper()
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = f.Write(b)
+	if err := errors.Join(err, f.Close()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// makeGolden is what the process does that makes a directory. All but "closed" end with it being killed.
+func makeGolden(t *testing.T, kind, dir string) {
+	o := goldenOptions(dir)
+	o.Listen = "127.0.0.1:0"
+	if kind == "relaxed" {
+		o.Sync = chubby.SyncEverySecond
+	}
+	n := openNode(t, o)
+	if err := n.WaitReady(within(t, time.Minute)); err != nil {
+		t.Fatal(err)
+	}
+	// A client's sessions outlive the node's process, and these wait long for their client.
+	c, err := chubby.Dial(within(t, time.Minute), chubby.DialOptions{Cell: "golden", Addrs: []string{n.Status().Members[0].Addr}, SessionLease: time.Hour})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	fillGolden(t, n, c)
+	if err := os.WriteFile(dir+".txt", []byte(describeEntries(t, n)+describeLocks(t, n)), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if kind == "closed" {
+		writeOnce(t, goldenBackup, mustBackup(t, n))
+		if err := n.Close(); err != nil {
+			t.Fatal(err)
+		}
+		return
+	}
+	self, err := os.FindProcess(os.Getpid())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Fatal(self.Kill())
+}
+
+// fillGolden puts something of everything into a cell. The client is to go on until the process ends.
+func fillGolden(t *testing.T, n *chubby.Node, c *chubby.Client) {
+	ctx := within(t, time.Minute)
+	must := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	must(c.Set(ctx, "/config", []byte("first")))
+	must(c.Set(ctx, "/config", []byte("second")))
+	for i := range 5 {
+		must(c.Set(ctx, fmt.Sprintf("/dir%d/file%d", i%2, i), bytes.Repeat([]byte{byte(i)}, i*i*50)))
+	}
+	root := openHandle(t, c, "/", chubby.HandleOptions{ChangeACL: true})
+	must(root.SetACL(ctx, chubby.ACLNames{Read: "all", Write: "all", ChangeACL: "all"}))
+	must(c.Create(ctx, "/secret", []byte("x"), chubby.CreateOptions{ACL: chubby.ACLNames{Read: "nodes"}}))
+	must(c.Txn(ctx, chubby.Txn{Then: []chubby.Op{
+		chubby.OpCreate("/acl/all", []byte("*\n"), chubby.CreateOptions{}), chubby.OpCreate("/acl/nodes", []byte("a\n"), chubby.CreateOptions{}),
+	}}))
+	must(c.Create(ctx, "/empty", nil, chubby.CreateOptions{Dir: true}))
+	must(c.Create(ctx, "/mine", []byte("x"), chubby.CreateOptions{Ephemeral: true}))
+	if err := n.Snapshot(ctx); err != nil {
+		t.Fatal(err)
+	}
+	must(c.Set(ctx, "/count", []byte("41")))
+	must(c.Add(ctx, "/count", 1, 100))
+	must(c.Txn(ctx, chubby.Txn{If: []chubby.Cond{chubby.At("/count", chubby.IfValue([]byte("42")))}, Then: []chubby.Op{
+		chubby.OpSet("/dir0/file0", []byte("in a transaction")), chubby.OpDelete("/dir1/file1"),
+	}}))
+
+	done := mustLock(t, c, "/done")
+	mustUnlock(t, done)
+	must(c.Set(ctx, "/sequencers/stale", []byte(done.Sequencer().String())))
+	must(c.Set(ctx, "/sequencers/held", []byte(mustLock(t, c, "/lock", chubby.LockDelay(time.Minute)).Sequencer().String())))
+	must(c.Campaign(ctx, "/primary", []byte("me")))
+	must(c.RLock(ctx, "/shared"))
+	must(c.RLock(ctx, "/shared"))
+	other, err := c.NewSession(ctx, chubby.SessionOptions{Name: "other", Lease: time.Hour})
+	must(other, err)
+	go func() { _, _ = other.Lock(context.Background(), "/lock") }() // waits until the process ends
+	for {
+		if l, err := c.LockInfo(ctx, "/lock"); err != nil {
+			t.Fatal(err)
+		} else if l.Waiters > 0 {
+			break
+		}
+	}
+	must(c.Set(ctx, "/handle", []byte(openHandle(t, c, "/config", chubby.HandleOptions{Write: true}).String())))
+}
+
+func readText(t *testing.T, file string) string {
+	t.Helper()
+	b, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(b)
+}

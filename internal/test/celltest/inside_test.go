@@ -1,0 +1,60 @@
+package celltest
+
+import (
+	"context"
+	"encoding/binary"
+	"flag"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/node/epoch"
+	"github.com/chubbygo/chubby/internal/node/member"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/state/command"
+	"github.com/chubbygo/chubby/internal/storage"
+	"github.com/chubbygo/chubby/internal/transport"
+)
+
+// recoverDisk is Recover for a node whose state is in memory.
+func recoverDisk(d *hook.Disk) error {
+	return epoch.Recover(storage.Config{Disk: d, AnyIdentity: true}, nil)
+}
+
+func memberOf(n *chubby.Node) *member.Node { return hook.Part[*member.Node](n) }
+
+// probe proposes a command of command.ProbeLevel, as a call of that level would.
+func probe(ctx context.Context, n *chubby.Node) error {
+	_, err := memberOf(n).Propose(ctx, command.Append(nil, &command.Command{Kind: command.KindProbe}), false, nil)
+	return err
+}
+
+// forceProbe brings such a command into the log of the cell that n leads, whatever the cell's level is.
+func forceProbe(n *chubby.Node) bool {
+	entry := command.AppendEntryHeader(nil, 1, 1, 1)
+	entry = command.AppendEntryCommand(entry, command.Append(nil, &command.Command{Kind: command.KindProbe}))
+	return memberOf(n).Raft().ApplyLog(raft.Log{Data: entry}, 0).Error() == nil
+}
+
+// flipBit changes a bit of the entry at path in the memory of n, as a bad machine would. Nothing may happen there meanwhile.
+func flipBit(n *chubby.Node, path string) {
+	e, _ := memberOf(n).Root().Get(path)
+	e.Data[0] ^= 1
+}
+
+// damageLog changes a byte of an entry of the log on the disk of n.
+func damageLog(n *chubby.Node, index uint64) {
+	hook.Part[*hook.Hooks](n).Disk.Damage("log", string(binary.BigEndian.AppendUint64(nil, index)), func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
+}
+
+// forgetMarks makes n a member of a release that does not know the question for its marks.
+func forgetMarks(n *chubby.Node) { hook.Part[*transport.Transport](n).Handle(wire.KindMarks, nil) }
+
+// barrier has raft's main goroutine write an entry that it waits for: with a disk that hangs, it hangs.
+func barrier(n *chubby.Node) { memberOf(n).Raft().Barrier(0) }
+
+// levelOf is the cell's feature level as n knows it.
+func levelOf(n *chubby.Node) uint32 { return memberOf(n).Root().Level() }
+
+var golden = flag.Bool("golden", false, "make the files of testdata/golden that are missing; what is there stays")

@@ -1,0 +1,236 @@
+package celltest
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/iotrace"
+)
+
+var ioStep = flag.Int("iostep", 0, "how many calls further TestIOErrors lets the next one fail; 0 = a quarter of all, or 1 with -long")
+
+// lifeFile is what the process looks for before each life of its node. There is no such file.
+const lifeFile = "life"
+
+// ioErrorDir is where the environment says that this process is the one whose calls fail, and ioErrorWant the error.
+const ioErrorDir, ioErrorWant = "CHUBBY_IOERROR", "CHUBBY_IOERROR_WANT"
+
+// TestIOErrors has a process open a node, write, take a snapshot, close, and do it again, and lets its n-th call on a file
+// fail. Whatever n is, the node refuses or stops with that error, or lives with it; it opens again in the same process; and
+// in the end everything is there that was acknowledged. With -long n is every number there is, else a few.
+func TestIOErrors(t *testing.T) {
+	if dir := os.Getenv(ioErrorDir); dir != "" {
+		liveWithErrors(dir)
+	}
+	if testing.Short() {
+		t.Skip("many processes")
+	}
+	shelf, err := filepath.EvalSymlinks(diskShelf(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	run := func(n int, errno syscall.Errno, burst int) (calls int, hit *iotrace.Call, stopped bool, err error) {
+		failed := 0
+		stopped, err = runWithErrors(t, filepath.Join(shelf, fmt.Sprintf("%d.%d", errno, n)), errno, func(i int, c *iotrace.Call) bool {
+			calls = i
+			if n == 0 || i < n || failed == burst || errno == syscall.ENOSPC && !takesSpace(c.Op) {
+				return false
+			}
+			failed++
+			if hit == nil {
+				hit = c
+			}
+			return true
+		})
+		return calls, hit, stopped, err
+	}
+	total, _, stopped, err := run(0, 0, 0)
+	if errors.Is(err, errors.ErrUnsupported) {
+		t.Skip(err)
+	}
+	if err != nil || stopped {
+		t.Fatalf("without errors: %v", err)
+	}
+	step := *ioStep
+	if step == 0 && *long {
+		step = 1
+	} else if step == 0 {
+		step = total/4 + 1
+	}
+	var mu sync.Mutex
+	stops, hits := 0, map[string]int{}
+	var workers sync.WaitGroup
+	places := make(chan struct{}, 2*runtime.GOMAXPROCS(0))
+	for n := 1 + int(*placeSeed)%step; n <= total; n += step {
+		// One error, or a disk that is full for a while.
+		for errno, burst := range map[syscall.Errno]int{syscall.EIO: 1, syscall.ENOSPC: 1 + n%3} {
+			places <- struct{}{}
+			workers.Go(func() {
+				defer func() { <-places }()
+				_, hit, stopped, err := run(n, errno, burst)
+				mu.Lock()
+				defer mu.Unlock()
+				if hit != nil {
+					hits[hit.Name]++
+				} else {
+					hit = new(iotrace.Call)
+				}
+				if stopped {
+					stops++
+				}
+				if err != nil {
+					t.Errorf("call %d (%s %s) fails with %v, %d times: %v", n, hit.Name, hit.Path, errno, burst, err)
+				}
+			})
+		}
+	}
+	workers.Wait()
+	t.Logf("%d calls, errors in %v, %d of them stopped a node or an Open", total, hits, stops)
+	if stops == 0 {
+		t.Error("no error did anything")
+	}
+}
+
+// TestReadOnlyDirectory takes the right to write away between two lives of a node: Open says so, and works when it is back.
+func TestReadOnlyDirectory(t *testing.T) {
+	if testing.Short() {
+		t.Skip("a traced process")
+	}
+	shelf, err := filepath.EvalSymlinks(diskShelf(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	life := 0
+	refused, err := runWithErrors(t, filepath.Join(shelf, "x"), syscall.EROFS, func(_ int, c *iotrace.Call) bool {
+		if c.Path == lifeFile {
+			life++
+		}
+		return life == 2 && (c.Writable || c.Op != iotrace.Look && c.Op != iotrace.Sync)
+	})
+	if errors.Is(err, errors.ErrUnsupported) {
+		t.Skip(err)
+	}
+	if err != nil || !refused {
+		t.Errorf("refused %v, %v", refused, err)
+	}
+}
+
+// runWithErrors runs liveWithErrors in a directory of its own, where calls fail with errno if fails says so, and looks at
+// what is left. It reports whether a node stopped or an Open was refused.
+func runWithErrors(t *testing.T, dir string, errno syscall.Errno, fails func(i int, c *iotrace.Call) bool) (stopped bool, err error) {
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return false, err
+	}
+	defer os.RemoveAll(dir)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	r, err := iotrace.Run(ctx, iotrace.Config{
+		Args: []string{os.Args[0], "-test.run=^TestIOErrors$"}, Dir: dir, Looks: true,
+		Env: append(os.Environ(), ioErrorDir+"="+dir, fmt.Sprint(ioErrorWant, "=", int(errno))),
+		Fault: func(i int, c *iotrace.Call) syscall.Errno {
+			if fails(i, c) {
+				return errno
+			}
+			return 0
+		},
+	})
+	if err != nil {
+		return false, err
+	}
+	want, ended := map[string]string{}, false
+	for _, c := range r.Calls {
+		if c.Op != iotrace.Mark {
+			continue
+		}
+		word, rest, _ := strings.Cut(string(c.Data), " ")
+		switch word {
+		case "ack":
+			path, value, _ := strings.Cut(rest, " ")
+			want[path] = value
+		case "wrong":
+			return stopped, errors.New(rest)
+		case "stopped", "refused":
+			stopped = true
+		case "end":
+			ended = true
+		}
+	}
+	if r.Exit != 0 || !ended {
+		return stopped, fmt.Errorf("the process ended with %d, signal %v", r.Exit, r.Sig)
+	}
+	node, err := chubby.Open(placeOptions(filepath.Join(dir, "a", "b")))
+	if err != nil {
+		return stopped, fmt.Errorf("afterwards: %w", err)
+	}
+	defer node.Close()
+	if err := node.WaitReady(within(t, time.Minute)); err != nil {
+		return stopped, err
+	}
+	lacks, err := diskLacks(node, want)
+	if err == nil && len(lacks) > 0 || len(want) == 0 {
+		err = fmt.Errorf("of %d acknowledged writes %v are missing", len(want), lacks)
+	}
+	return stopped, err
+}
+
+func takesSpace(o iotrace.Op) bool {
+	return o == iotrace.Write || o == iotrace.Create || o == iotrace.Mkdir || o == iotrace.Link || o == iotrace.Truncate
+}
+
+// liveWithErrors is the process. It says on standard output what was acknowledged and what went wrong.
+func liveWithErrors(dir string) {
+	say := func(word string, args ...any) { _, _ = os.Stdout.WriteString(word + " " + fmt.Sprint(args...)) }
+	var want int
+	_, _ = fmt.Sscan(os.Getenv(ioErrorWant), &want) // 0 without
+	judge := func(word string, err error) {
+		// By its text: some of bolt's errors do not say what they wrap. What the system says is never called damage.
+		if want == 0 || !strings.Contains(err.Error(), syscall.Errno(want).Error()) || errors.Is(err, chubby.ErrCorrupt) {
+			say("wrong", word, " with ", err)
+		}
+		say(word, err)
+	}
+	number := 0
+	live := func() {
+		_, _ = os.ReadFile(filepath.Join(dir, lifeFile))
+		n, err := chubby.Open(placeOptions(filepath.Join(dir, "a", "b")))
+		if err != nil {
+			judge("refused", err)
+			return
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		defer cancel()
+		for range 10 {
+			number++
+			path, value := fmt.Sprint("/", number), strings.Repeat(fmt.Sprint(number, ";"), 3000)
+			if _, err = n.Set(ctx, path, []byte(value)); err != nil {
+				break
+			}
+			say("ack", path, " ", value)
+		}
+		if err != nil && ctx.Err() != nil {
+			say("wrong", "the node neither works nor stops: ", err)
+		} else if err != nil {
+			<-n.Done()
+			judge("stopped", n.Err())
+		}
+		if err := n.Close(); err != nil {
+			say("wrong", "Close: ", err)
+		}
+	}
+	for range 4 { // the errors are over by the last one, for which there is always something left
+		live()
+	}
+	say("end")
+	os.Exit(0)
+}

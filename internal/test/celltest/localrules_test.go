@@ -1,0 +1,203 @@
+package celltest
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/state/level"
+)
+
+// writeTime is how long the leader takes to write path while n is cut off. A member that keeps it costs its lease, which is known
+// by its end; else it is next to nothing.
+func writeTime(t *testing.T, cell *chubbytest.Cell, leader, n *chubby.Node, path string) time.Duration {
+	t.Helper()
+	cut := cell.Index(n)
+	cell.Partition([]int{cut}, others(3, cut))
+	defer func() {
+		cell.Heal()
+		if err := n.WaitReady(within(t, 10*time.Second)); err != nil {
+			t.Fatal(err)
+		}
+	}()
+	began := time.Now()
+	mustSet(t, leader, path, "x")
+	return time.Since(began)
+}
+
+const quick = 50 * time.Millisecond // longer than a write that waits for no member
+
+func get(t *testing.T, n *chubby.Node, path string) {
+	t.Helper()
+	if _, err := n.Get(within(t, 10*time.Second), path); err != nil && !errors.Is(err, chubby.ErrNotFound) {
+		t.Fatal(err)
+	}
+}
+
+// Writers wait for a member that is gone, at most 0.2 s, if it keeps the entry, and only then: not after one read, nor after two
+// with a change between them, nor when the last read was a while ago.
+func TestLocalCost(t *testing.T) {
+	inLocal(t, func(t *testing.T, cell *chubbytest.Cell, leader, n *chubby.Node) {
+		for _, tt := range []struct {
+			name string
+			read func(path string)
+			pays bool
+		}{
+			{"read once", func(path string) { get(t, n, path) }, false},
+			{"kept", func(path string) { cached(t, n.Client, path) }, true},
+			{"changed between two reads", func(path string) {
+				for range 4 {
+					get(t, n, path)
+					mustSet(t, leader, path, "y")
+				}
+				get(t, n, path)
+			}, false},
+			{"not read any more", func(path string) {
+				cached(t, n.Client, path)
+				time.Sleep(time.Second)
+			}, false},
+		} {
+			cached(t, n.Client, "/warm") // so that the leader is linked
+			path := "/" + tt.name
+			tt.read(path)
+			took := writeTime(t, cell, leader, n, path)
+			if pays := took > quick; pays != tt.pays || took > 210*time.Millisecond {
+				t.Errorf("%s: the write took %v", tt.name, took)
+			}
+		}
+	})
+}
+
+// Who reads on and on never waits: its lease is renewed in time, however slow the network is within reason.
+func TestLocalReadsOn(t *testing.T) {
+	inLocal(t, func(t *testing.T, cell *chubbytest.Cell, leader, n *chubby.Node) {
+		mustSet(t, leader, "/f", "x")
+		cell.Delay(time.Millisecond, 5*time.Millisecond)
+		cached(t, n.Client, "/f")
+		for range 1000 {
+			time.Sleep(20 * time.Millisecond)
+			if !atOnce(n.Client, "/f") {
+				t.Fatal("a read has waited")
+			}
+		}
+	})
+}
+
+// A member that is behind does not keep what it has instead of what the leader registered.
+func TestLocalOfLateMember(t *testing.T) {
+	inLocal(t, func(t *testing.T, cell *chubbytest.Cell, leader, n *chubby.Node) {
+		for _, value := range []string{"1", "2", "3", "4"} {
+			mustSet(t, leader, "/f", value)
+			cached(t, n.Client, "/f")
+			cell.StallDisk(cell.Index(n)) // it hears of everything, and executes nothing
+			mustSet(t, leader, "/f", value+"new")
+			for range 20 {
+				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+				e, err := n.Get(ctx, "/f")
+				cancel()
+				if err == nil && string(e.Data) != value+"new" {
+					t.Fatalf("a late member answers %q after %q was written", e.Data, value+"new")
+				}
+			}
+			cell.Resume(cell.Index(n))
+			wantNow(t, n.Client, "/f", value+"new")
+		}
+	})
+}
+
+// Rights are those of the node, and change with the lists.
+func TestLocalFollowsRights(t *testing.T) {
+	inLocal(t, func(t *testing.T, _ *chubbytest.Cell, leader, n *chubby.Node) {
+		ctx := within(t, time.Minute)
+		admin, id := leader.Status().ID, n.Status().ID
+		if _, err := openHandle(t, leader.Client, "/", forAll).SetACL(ctx, chubby.ACLNames{Read: "readers", Write: "admins", ChangeACL: "admins"}); err != nil {
+			t.Fatal(err)
+		}
+		mustSet(t, leader, "/d/f", "x")
+		cached(t, n.Client, "/d/f")
+		if _, err := leader.Txn(ctx, chubby.Txn{Then: []chubby.Op{
+			chubby.OpCreate("/acl/admins", []byte(admin), chubby.CreateOptions{}),
+			chubby.OpCreate("/acl/readers", []byte(id), chubby.CreateOptions{}),
+		}}); err != nil {
+			t.Fatal(err)
+		}
+		wantNow(t, n.Client, "/d/f", "x")
+		cached(t, n.Client, "/d/f")
+		mustSet(t, leader, "/acl/readers", admin)
+		if _, err := n.Get(ctx, "/d/f"); !errors.Is(err, chubby.ErrPermission) {
+			t.Errorf("Get off the list: %v", err)
+		}
+	})
+}
+
+// In a cell with a member of an older release nobody asks for what that may not know. Reads go on as before, and from memory once
+// all have the release.
+func TestLocalReadsNeedLevel(t *testing.T) {
+	old := true
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		cell.Leader()
+		mustSet(t, cell.Node(0), "/f", "x")
+		for range 500 {
+			for _, n := range cell.Nodes() {
+				if atOnce(n.Client, "/f") {
+					t.Fatalf("%s answers from memory in a cell of two releases", n.Status().ID)
+				}
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+		old = false
+		cell.Restart(2)
+		cell.Leader()
+		for _, n := range cell.Nodes() {
+			cached(t, n.Client, "/f")
+		}
+	}, local, func(o *chubby.Options) {
+		if o.ID == "n2" && old {
+			o.Hooks.Level = level.LocalReads - 1
+		}
+	})
+}
+
+// A member that has lost the others answers from memory until its lease ends, and no write of what it keeps is acknowledged
+// before that, by clocks as different as they may be.
+func TestLocalOfLostMember(t *testing.T) {
+	inLocal(t, func(t *testing.T, cell *chubbytest.Cell, leader, n *chubby.Node) {
+		lost := cell.Index(n)
+		cell.Skew(lost, -10_000)
+		cell.Skew(cell.Index(leader), 10_000)
+		answers := 0
+		for i := range 20 {
+			mustSet(t, leader, "/f", "old")
+			cached(t, n.Client, "/f")
+			time.Sleep(time.Duration(i) * 7 * time.Millisecond)
+			get(t, n, "/f")
+			cell.Partition([]int{lost}, others(3, lost))
+			written := make(chan time.Time, 1)
+			go func() {
+				mustSet(t, leader, "/f", "new")
+				written <- time.Now()
+			}()
+			var last time.Time
+			for range 400 {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+				if _, err := n.Get(ctx, "/f"); err == nil {
+					last = time.Now()
+					answers++
+				}
+				cancel()
+				time.Sleep(time.Millisecond)
+			}
+			if at := <-written; at.Before(last) {
+				t.Errorf("round %d: answered from memory %v after the write", i, last.Sub(at))
+			}
+			cell.Heal()
+			wantNow(t, n.Client, "/f", "new")
+		}
+		if answers < 20*50 {
+			t.Errorf("only %d answers from memory", answers)
+		}
+	})
+}

@@ -1,0 +1,304 @@
+package celltest
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/test/memnet"
+)
+
+// replicaSet is a cell without disks whose replicas find each other by one name. Its AutoReplace is
+// the default, so a trial takes 10 s and a dead member is listed for 30 s.
+type replicaSet struct {
+	t       *testing.T
+	net     *memnet.Net
+	expect  int
+	options []func(*chubby.Options)
+	hosts   []string // in the name
+	made    int
+	logs    journals
+}
+
+type replicaProcess struct {
+	*chubby.Node
+	id, host string
+	hooks    *hook.Hooks
+}
+
+func newReplicaSet(t *testing.T, expect int, options ...func(*chubby.Options)) *replicaSet {
+	return &replicaSet{t: t, net: memnet.New(), expect: expect, options: options}
+}
+
+// runReplicas founds a cell of n replicas with the file /kept. Later replicas have a trial.
+func runReplicas(t *testing.T, n int, options ...func(*chubby.Options)) (*replicaSet, []replicaProcess) {
+	t.Helper()
+	s := newReplicaSet(t, min(n, 7), options...)
+	first := s.start(n)
+	s.awaitReady(2*time.Second, first...)
+	mustSet(t, first[0].Node, "/kept", "yes")
+	time.Sleep(3 * time.Second)
+	return s, first
+}
+
+func (s *replicaSet) start(n int) (list []replicaProcess) {
+	s.t.Helper()
+	var hosts []string
+	for range n {
+		s.made++
+		hosts = append(hosts, fmt.Sprintf("r%02d", s.made))
+	}
+	s.publish(append(s.hosts, hosts...))
+	for _, host := range hosts {
+		list = append(list, s.open(host, host))
+	}
+	return list
+}
+
+func (s *replicaSet) publish(hosts []string) {
+	s.hosts = hosts
+	s.net.Name("orders", slices.Clone(hosts)...)
+}
+
+func (s *replicaSet) open(id, host string, options ...func(*chubby.Options)) replicaProcess {
+	s.t.Helper()
+	o := chubby.Options{
+		ID:      id,
+		Listen:  ":8900",
+		Join:    []string{"orders:8900"},
+		Expect:  s.expect,
+		Network: memnet.Named{Host: s.net.Host(host)},
+		Hooks:   &hook.Hooks{},
+	}
+	s.logs.options(&o)
+	for _, change := range slices.Concat(s.options, options) {
+		change(&o)
+	}
+	node, err := chubby.Open(o)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	p := replicaProcess{Node: node, id: o.ID, host: host, hooks: o.Hooks}
+	s.t.Cleanup(p.crash)
+	return p
+}
+
+func (p replicaProcess) crash() {
+	p.hooks.Abrupt.Store(true)
+	_ = p.Close()
+}
+
+// lose ends replicas together with their machines: nothing answers at their addresses.
+func (s *replicaSet) lose(lost ...replicaProcess) {
+	for _, p := range lost {
+		for _, host := range s.hosts {
+			s.net.Cut(host, p.host)
+			s.net.Cut(p.host, host)
+		}
+	}
+	for _, p := range lost {
+		p.crash()
+	}
+}
+
+func closeReplicas(list ...replicaProcess) {
+	var all sync.WaitGroup
+	for _, p := range list {
+		all.Go(func() { _ = p.Close() })
+	}
+	all.Wait()
+}
+
+// await polls a condition. Unlike WaitReady with a deadline, it ends no trial.
+func (s *replicaSet) await(most time.Duration, what string, ok func() bool) {
+	s.t.Helper()
+	for end := time.Now().Add(most); !ok(); time.Sleep(50 * time.Millisecond) {
+		if time.Now().After(end) {
+			s.t.Fatalf("after %v: want that %s", most, what)
+		}
+	}
+}
+
+func (s *replicaSet) awaitReady(most time.Duration, list ...replicaProcess) {
+	s.t.Helper()
+	s.await(most, "the replicas are ready", func() bool { return countReady(list) == len(list) })
+}
+
+func countReady(list []replicaProcess) (n int) {
+	for _, p := range list {
+		if p.Status().Ready {
+			n++
+		}
+	}
+	return n
+}
+
+func (p replicaProcess) voters() (ids []string) {
+	for _, m := range p.Status().Members {
+		if m.Voter {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
+// leaderFirst sorts the cell leader to the front.
+func leaderFirst(list []replicaProcess) []replicaProcess {
+	i := slices.IndexFunc(list, func(p replicaProcess) bool { return p.Status().Role == chubby.RoleLeader })
+	list[0], list[i] = list[i], list[0]
+	return list
+}
+
+// Three replicas of a version that crashes start beside three healthy ones, and die after 5 s.
+func TestCrashingVersionGetsNoMajority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, old := runReplicas(t, 3)
+		bad := s.start(3)
+		time.Sleep(5 * time.Second)
+		if got := countReady(bad); got != 1 {
+			t.Errorf("%d new replicas are ready, want the one that the cell can do without", got)
+		}
+		s.lose(bad...)
+		s.await(3*time.Second, "only the old replicas vote", func() bool { return len(old[0].voters()) == 3 })
+		s.lose(old[2])
+		wantGet(t, old[0].Node, "/kept", "yes")
+	})
+}
+
+// A trial lasts 10 s from the start of the process, also across elections and beside seven voters.
+func TestTrialEnds(t *testing.T) {
+	for _, replicas := range []int{1, 7} {
+		synctest.Test(t, func(t *testing.T) {
+			s, old := runReplicas(t, replicas)
+			next := s.start(1)
+			time.Sleep(5 * time.Second)
+			if replicas > 1 {
+				if err := old[0].TransferLeadership(within(t, time.Minute), ""); err != nil {
+					t.Fatal(err)
+				}
+			}
+			time.Sleep(4 * time.Second)
+			if countReady(next) > 0 {
+				t.Errorf("beside %d voters, a new replica is ready during its trial", replicas)
+			}
+			s.awaitReady(2*time.Second, next...)
+		})
+	}
+}
+
+// WaitReady gets the vote within the time that its caller allows, also if that is less than a trial.
+func TestWaitReadyShortensTheTrial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := runReplicas(t, 1)
+		wait := func(p replicaProcess, least, most time.Duration) {
+			t.Helper()
+			began := time.Now()
+			if err := p.WaitReady(within(t, most)); err != nil || time.Since(began) < least || !slices.Contains(p.voters(), p.id) {
+				t.Fatalf("within %v: %v after %v, with the voters %v", most, err, time.Since(began), p.voters())
+			}
+			closeReplicas(p)
+		}
+		wait(s.start(1)[0], 0, 2*time.Second)
+		wait(s.start(1)[0], 3*time.Second, 5*time.Second)
+		wait(s.start(1)[0], 10*time.Second, 15*time.Second)
+		wait(s.open("few", "few", func(o *chubby.Options) { o.StartAttempts = 4 }), 0, time.Minute)
+
+		polled := s.start(1)[0]
+		for range 10 {
+			if polled.WaitReady(within(t, 500*time.Millisecond)) == nil {
+				t.Fatal("a poll has ended the trial")
+			}
+		}
+	})
+}
+
+// Each of the first three replicas is lost 4 s after the one before it, and replaced.
+func TestSilentVoterGivesWay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, old := runReplicas(t, 3)
+		var next []replicaProcess
+		for _, p := range old {
+			next = append(next, s.open("for-"+p.id, "for-"+p.id))
+			s.hosts = append(s.hosts, "for-"+p.id)
+			s.await(time.Second, "the new replica is a member", func() bool { return next[len(next)-1].Status().LeaderID != "" })
+			s.lose(p)
+			s.await(4*time.Second, "the lost replica has no vote", func() bool {
+				voters := next[len(next)-1].voters()
+				return len(voters) == 3 && !slices.Contains(voters, p.id)
+			})
+		}
+		wantGet(t, next[0].Node, "/kept", "yes")
+	})
+}
+
+// A voter that was cut off gets its vote back, also from another cell leader, and also if it has a
+// disk and no Expect. A member that joined as a nonvoter gets none.
+func TestDemotedVoterVotesAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, old := runReplicas(t, 3)
+		joins := func(o *chubby.Options) { o.Expect, o.Advertise = 0, o.ID+":8900" }
+		s.awaitReady(2*time.Second,
+			s.open("disk", "disk", joins, func(o *chubby.Options) { o.Dir = t.TempDir() }),
+			s.open("observer", "observer", joins, func(o *chubby.Options) { o.Nonvoter = true }))
+		for _, away := range []string{leaderFirst(old)[1].id, "disk"} {
+			leader := leaderFirst(old)[0]
+			time.Sleep(time.Second) // the log tells of changes once a second
+			s.net.Partition([]string{away})
+			want := fmt.Sprintf(`level=WARN msg="member lost its vote" member=%s tolerated=1`, away)
+			s.await(5*time.Second, "the log says "+want, func() bool { return slices.Contains(s.logs.take(leader.id), want) })
+			heir := old[slices.IndexFunc(old, func(p replicaProcess) bool { return p != leader && p.id != away })]
+			if err := leader.TransferLeadership(within(t, time.Minute), heir.id); err != nil {
+				t.Fatal(err)
+			}
+			s.net.Heal()
+			s.await(10*time.Second, away+" votes again", func() bool { return slices.Contains(heir.voters(), away) })
+			if got := heir.voters(); len(got) != 4 {
+				t.Errorf("the voters are %v", got)
+			}
+		}
+	})
+}
+
+// All voters are closed at once, and so is the first nonvoter. The nonvoters that stay carry on.
+func TestVotersLeaveToAnHeir(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, blue := runReplicas(t, 7)
+		green := s.start(3)
+		s.await(2*time.Second, "all are members", func() bool {
+			return !slices.ContainsFunc(green, func(p replicaProcess) bool { return p.Status().LeaderID == "" })
+		})
+		closeReplicas(append(blue, green[0])...)
+		s.await(3*time.Second, "the two that stay vote", func() bool { return len(green[1].voters()) == 2 })
+		wantGet(t, green[2].Node, "/kept", "yes")
+	})
+}
+
+// One of three is lost, and another is closed a moment later. The third keeps the contents.
+func TestCloseBesideASilentVoter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, all := runReplicas(t, 3)
+		all = leaderFirst(all)
+		s.lose(all[1])
+		closeReplicas(all[2])
+		wantGet(t, all[0].Node, "/kept", "yes")
+	})
+}
+
+// A new replica gets the address of one that was killed.
+func TestReplicaAtTheAddressOfADeadOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, all := runReplicas(t, 3)
+		dead := leaderFirst(all)[1]
+		dead.crash()
+		next := s.open("next", dead.host)
+		s.awaitReady(5*time.Second, next)
+		if got := next.Status().Members; len(got) != 3 {
+			t.Errorf("the members are %+v", got)
+		}
+	})
+}

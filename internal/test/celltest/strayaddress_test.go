@@ -1,0 +1,111 @@
+package celltest
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/memnet"
+)
+
+// A node of another cell with the same name starts at the address of a member that is gone. Clients, old and new ones, stay
+// with the cell to which the others of their addresses lead, and say once what they found. When the member is back they
+// go there again.
+func TestStrayAddress(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		var log warnings
+		var o chubby.DialOptions
+		c := cell.DialWith(func(opts *chubby.DialOptions) {
+			opts.Logger = slog.New(&log)
+			o = *opts
+		})
+		l, err := c.Lock(t.Context(), "/primary")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := c.Set(t.Context(), "/color", []byte("green")); err != nil {
+			t.Fatal(err)
+		}
+		cell.Stop(2)
+		blue, err := chubby.Open(chubby.Options{ID: "x", Cell: "test", Listen: "n2:1", Network: o.Network.(*memnet.Host).At("n2")})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer blue.Close()
+		mustSet(t, blue, "/color", "blue")
+
+		late := cell.Dial()
+		for range 60 {
+			time.Sleep(time.Second)
+			for _, c := range []*chubby.Client{c, late} {
+				if e, err := c.Get(within(t, time.Minute), "/color"); err != nil || string(e.Data) != "green" {
+					t.Fatalf("a client reads %q, %v", e.Data, err)
+				}
+			}
+		}
+		if l.GoneReason() != nil {
+			t.Errorf("the lock: %v", l.GoneReason())
+		}
+		if _, err := late.TryLock(t.Context(), "/primary"); !errors.Is(err, chubby.ErrLockHeld) {
+			t.Errorf("the lock is held, and another client got %v", err)
+		}
+		if list := log.list(); len(list) != 1 || strings.Count(list[0], "cell ") < 2 || !strings.Contains(list[0], "n2:1") ||
+			!strings.Contains(list[0], "n0:1") && !strings.Contains(list[0], "n1:1") { // it need not have met both members yet
+			t.Errorf("logged: %q, want one warning with both cells and their addresses", list)
+		}
+
+		o.Addrs = []string{"n1:1", "n2:1"} // no majority leads to either
+		if c, err := chubby.Dial(within(t, time.Minute), o); err == nil {
+			t.Error("a client of two cells")
+			c.Close()
+		} else if !errors.Is(err, chubby.ErrWrongCell) || strings.Count(err.Error(), "n1:1") < 2 || strings.Count(err.Error(), "n2:1") < 2 {
+			t.Errorf("addresses of two cells: %v", err)
+		}
+
+		blue.Close()
+		cell.Restart(2)
+		cell.Leader()
+		cell.CutClients(0)
+		cell.CutClients(1)
+		if e, err := c.Get(within(t, time.Minute), "/color"); err != nil || string(e.Data) != "green" {
+			t.Errorf("at the member that came back: %q, %v", e.Data, err)
+		}
+	})
+}
+
+// warnings is a log that keeps its warnings.
+type warnings struct {
+	mu struct {
+		sync.Mutex
+		lines []string
+	}
+}
+
+func (w *warnings) list() []string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.mu.lines
+}
+
+func (w *warnings) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelWarn }
+func (w *warnings) WithAttrs([]slog.Attr) slog.Handler           { return w }
+func (w *warnings) WithGroup(string) slog.Handler                { return w }
+
+func (w *warnings) Handle(_ context.Context, r slog.Record) error {
+	line := r.Message
+	r.Attrs(func(a slog.Attr) bool {
+		line += " " + a.String()
+		return true
+	})
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.lines = append(w.mu.lines, line)
+	return nil
+}

@@ -1,0 +1,173 @@
+package celltest
+
+import (
+	"bytes"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/state/level"
+)
+
+func mustCreate(t *testing.T, c *chubby.Client, path string, ttl time.Duration) chubby.Stat {
+	t.Helper()
+	st, err := c.Create(within(t, time.Minute), path, []byte("x"), chubby.CreateOptions{TTL: ttl})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return st
+}
+
+// endOf waits until there is nothing at path, and gives the time.
+func endOf(t *testing.T, c *chubby.Client, path string) time.Time {
+	t.Helper()
+	for {
+		switch _, err := c.Get(within(t, time.Minute), path); {
+		case errors.Is(err, chubby.ErrNotFound):
+			return time.Now()
+		case err != nil:
+			t.Fatal(err)
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+}
+
+// A file ends after its TTL, and not before, however fast the clocks of the cell leaders are and however often those change. What the
+// changes cost is told in the documentation of CreateOptions.
+func TestTTLOverLeaderChanges(t *testing.T) {
+	t.Parallel()
+	const ttl = 90 * time.Second
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		for i := range 3 {
+			cell.Skew(i, 10_000)
+		}
+		mustCreate(t, cell.Leader().Client, "/a", ttl)
+		start := time.Now()
+		for range 4 {
+			time.Sleep(20 * time.Second)
+			i := cell.Index(cell.Leader())
+			cell.Crash(i)
+			cell.Leader()
+			cell.Restart(i)
+		}
+		end := endOf(t, cell.Leader().Client, "/a")
+		// In 20 s a leader has told the state the time after 1, 3, 7 and 15 s: it takes 5 s with it, and an election a few more.
+		wantBetween(t, "ended", end.Sub(start), ttl, ttl+ttl/49+4*12*time.Second)
+	}, calm)
+}
+
+// What was decided about a file says nothing about another one at its path, a held lock keeps its file, and a cache drops it.
+func TestTTLOfOthers(t *testing.T) {
+	t.Parallel()
+	const ttl = 10 * time.Second
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		cached := cell.DialWith(func(o *chubby.DialOptions) { o.CacheBytes = 1 << 20 })
+		n := cell.Node(0)
+		start := time.Now()
+		for _, path := range []string{"/again", "/held", "/cached"} {
+			mustCreate(t, n.Client, path, ttl)
+		}
+		l := mustLock(t, n, "/held")
+		time.Sleep(ttl - time.Second)
+		if err := n.Delete(within(t, time.Minute), "/again"); err != nil {
+			t.Fatal(err)
+		}
+		again := time.Now()
+		mustCreate(t, n.Client, "/again", ttl)
+		wantBetween(t, "/cached ended", endOf(t, cached, "/cached").Sub(start), ttl, ttl+ttl/49+2*time.Second)
+		wantBetween(t, "/again ended", endOf(t, n.Client, "/again").Sub(again), ttl, ttl+ttl/49+2*time.Second)
+		time.Sleep(time.Minute)
+		wantGet(t, n, "/held", "x")
+		if l.GoneReason() != nil {
+			t.Errorf("the lock: %v", l.GoneReason())
+		}
+		mustUnlock(t, l)
+		free := time.Now()
+		wantBetween(t, "/held ended", endOf(t, n.Client, "/held").Sub(free), 0, 12*time.Second)
+	})
+}
+
+// A file of a backup has the time left that it had then.
+func TestTTLOfRestored(t *testing.T) {
+	const ttl = time.Minute
+	inBubble(t, 1, func(t *testing.T, _ *chubbytest.Cell) {
+		old := openNode(t, chubby.Options{})
+		mustCreate(t, old.Client, "/a", ttl)
+		time.Sleep(ttl / 2)
+		b := mustBackup(t, old)
+		time.Sleep(ttl)
+		disk := new(hook.Disk)
+		if err := chubby.Restore(bytes.NewReader(b), chubby.Options{Hooks: &hook.Hooks{Disk: disk}}); err != nil {
+			t.Fatal(err)
+		}
+		n := openNode(t, chubby.Options{Hooks: &hook.Hooks{Disk: disk}})
+		start := time.Now()
+		if st, err := n.Stat(within(t, time.Minute), "/a"); err != nil || st.TTL != ttl {
+			t.Errorf("%+v, %v", st, err)
+		}
+		wantBetween(t, "ended", endOf(t, n.Client, "/a").Sub(start), ttl/2, ttl)
+	})
+}
+
+// While one member has a release that does not know files with a TTL, nobody makes one: not through that member, not through another,
+// and nothing is in the log of it. Nor does that member give clients the contents of a directory; the others do.
+func TestTTLNeedsEveryMember(t *testing.T) {
+	old := uint32(level.Contents - 1)
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		cell.Leader()
+		time.Sleep(4 * time.Second) // the leader looks every second
+		mustSet(t, cell.Node(0), "/d/a", "x")
+		dial := func(i int) *chubby.Client {
+			return cell.DialWith(func(o *chubby.DialOptions) { o.Addrs = o.Addrs[i : i+1] })
+		}
+		create := func(c *chubby.Client) error {
+			_, err := c.Create(within(t, time.Minute), "/ttl", nil, chubby.CreateOptions{TTL: time.Second})
+			return err
+		}
+		contents := func(c *chubby.Client) error {
+			list, err := c.ListContents(within(t, time.Minute), "/d")
+			if err == nil && (len(list) != 1 || string(list[0].Data) != "x") {
+				t.Errorf("contents: %+v", list)
+			}
+			return err
+		}
+		for i := range 3 {
+			for way, c := range map[string]*chubby.Client{"member": cell.Node(i).Client, "client": dial(i)} {
+				if err := create(c); !errors.Is(err, chubby.ErrConflict) || errors.Is(err, chubby.ErrUncertain) {
+					t.Errorf("Create by a %s of n%d: %v", way, i, err)
+				}
+				var want error
+				if i == 2 && way == "client" {
+					want = chubby.ErrConflict
+				}
+				if err := contents(c); !errors.Is(err, want) {
+					t.Errorf("ListContents by a %s of n%d: %v, want %v", way, i, err, want)
+				}
+			}
+		}
+		if _, err := cell.Node(0).Stat(within(t, time.Minute), "/ttl"); !errors.Is(err, chubby.ErrNotFound) {
+			t.Errorf("after that: %v", err)
+		}
+		old = level.Release
+		cell.Restart(2)
+		time.Sleep(4 * time.Second)
+		for i := range 3 {
+			if err := errors.Join(create(cell.Node(i).Client), contents(cell.Node(i).Client)); err != nil {
+				t.Error(err)
+			}
+			c := dial(i)
+			endOf(t, c, "/ttl")
+			if err := errors.Join(create(c), contents(c)); err != nil {
+				t.Error(err)
+			}
+			endOf(t, c, "/ttl")
+		}
+	}, func(o *chubby.Options) {
+		if o.ID == "n2" {
+			o.Hooks.Level = old
+		}
+	})
+}

@@ -1,0 +1,95 @@
+package celltest
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/frontend/health"
+	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/test/memnet"
+)
+
+// A machine with a member is copied, and both run. The copy says that it is somewhere else, or it has the member's own address. It stops,
+// a member names both, and the original goes on. It is the other way round if the original comes back after the copy has its place.
+func TestClonedMember(t *testing.T) {
+	for _, c := range []struct {
+		name      string
+		advertise string // of the copy
+		first     bool   // it is started while the original is down
+	}{
+		{"elsewhere", "copy:1", false},
+		{"with the same address", "n1:1", false},
+		{"elsewhere and first", "copy:1", true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				net := memnet.New()
+				peers := map[string]string{"n0": "n0:1", "n1": "n1:1", "n2": "n2:1"}
+				open := func(id, host, advertise string, disk *hook.Disk) *chubby.Node {
+					n, err := chubby.Open(chubby.Options{ID: id, Listen: host + ":1", Advertise: advertise, Peers: peers, Network: net.Host(host), Hooks: &hook.Hooks{Disk: disk}})
+					if err != nil {
+						t.Fatal(err)
+					}
+					t.Cleanup(func() { _ = n.Close() })
+					return n
+				}
+				disk := new(hook.Disk)
+				other, original := open("n0", "n0", "", new(hook.Disk)), open("n1", "n1", "", disk)
+				open("n2", "n2", "", new(hook.Disk))
+				for _, n := range []*chubby.Node{other, original} {
+					if err := n.WaitReady(within(t, time.Minute)); err != nil {
+						t.Fatal(err)
+					}
+				}
+				mustSet(t, original, "/f", "1")
+				if c.first {
+					if err := original.Close(); err != nil {
+						t.Fatal(err)
+					}
+				}
+				copied := disk.Copy()
+				var stays, goes *chubby.Node
+				at, refused := "n1:1", "copy"
+				if c.first {
+					stays = open("n1", "copy", c.advertise, copied)
+					if err := stays.WaitReady(within(t, time.Minute)); err != nil {
+						t.Fatal(err)
+					}
+					time.Sleep(time.Second) // the cell notes where it is
+					goes, at, refused = open("n1", "n1", "", disk), "copy:1", "n1"
+				} else {
+					stays, goes = original, open("n1", "copy", c.advertise, copied)
+				}
+				select {
+				case <-goes.Done():
+				case <-time.After(30 * time.Second):
+					t.Fatal("both go on")
+				}
+				if err := goes.Err(); !errors.Is(err, chubby.ErrInUse) || !strings.Contains(err.Error(), at) {
+					t.Errorf("it stopped with %v", err)
+				}
+				net.Partition([]string{stays.Status().ID, strings.TrimSuffix(at, ":1")}) // and it asks whether it is the only one
+				time.Sleep(3 * time.Second)
+				net.Heal()
+				time.Sleep(6 * time.Second)
+				mustSet(t, stays, "/f", "2")
+				answers, err := other.Probe(within(t, time.Minute))
+				if err != nil {
+					t.Fatal(err)
+				}
+				r := health.Judge(answers, health.View{Now: time.Now()})
+				if !slices.ContainsFunc(r.Findings, func(f health.Finding) bool {
+					return f.Kind == health.Twin && strings.Contains(f.Text, fmt.Sprintf("at %s, and on %s,", at, refused))
+				}) {
+					t.Errorf("nobody names both: %+v", r.Findings)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,141 @@
+package fresh
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/chubbygo/chubby/internal/node/join"
+	"github.com/chubbygo/chubby/internal/node/leadership"
+	"github.com/chubbygo/chubby/internal/storage"
+	"github.com/chubbygo/chubby/internal/transport"
+)
+
+// view is what a node decides by: its disk, and what it heard of the others since it last acted.
+type view struct {
+	me    int
+	disk  disk
+	heard [3]disk
+}
+
+// step is what it does then.
+type step struct {
+	do   join.Action
+	list list
+}
+
+// mix says which nodes have a release that founds in the old way: the node with the smallest ID runs by its list as soon as all were
+// seen to be fresh, and the others when they see somebody who does.
+type mix [3]bool
+
+// judge gives what nodes go by: package join, which is asked once for each view, or what the old release did.
+func (m mix) judge() func(view) step {
+	known := make(map[view]step)
+	return func(v view) step {
+		s, ok := known[v]
+		if !ok {
+			if s = m.step(v); m[v.me] {
+				s = v.old()
+			}
+			known[v] = s
+		}
+		return s
+	}
+}
+
+var peers = map[string]string{"a": "a:1", "b": "b:1", "c": "c:1"}
+
+func (m mix) step(v view) step {
+	s := join.Seeker{Cell: "test", ID: pods[v.me], Server: serverOf(v.me, v.disk.number), Peers: peers, Bound: v.disk.role == bound}
+	if v.disk.list != 0 {
+		s.List = *v.disk.list.founding()
+	}
+	round := make(map[string]join.Heard)
+	for j, d := range v.heard {
+		if j != v.me {
+			round[peers[pods[j]]] = m.answer(j, d)
+		}
+	}
+	did := s.Judge(round, 1)
+	if did.Do == join.Ask {
+		for _, d := range v.heard {
+			if d.role != saves && d.list.cell() == did.Cell {
+				return step{join.Ask, d.list}
+			}
+		}
+	}
+	return step{did.Do, listOf(did.List)}
+}
+
+// answer is what node j tells with disk d.
+func (m mix) answer(j int, d disk) join.Heard {
+	if d.number == 0 {
+		return join.Heard{Err: errors.New("silent")}
+	}
+	a := leadership.FoundAnswer{Cell: "test", ID: pods[j], Server: serverOf(j, d.number), Peers: pods[:3], Confirms: !m[j]}
+	switch {
+	case d.role == saves && d.list != 0:
+		a.Holds = d.list.founding()
+	case d.role != saves:
+		if d.list.at(j) == d.number { // else it joined later
+			a.Founded = d.list.founding()
+		}
+		if d.role != bound {
+			a.CellID = d.list.cell()
+		}
+	}
+	return join.Heard{FoundAnswer: a}
+}
+
+// old is the step by the rules of the old release.
+func (v view) old() step {
+	all, silent := list(1<<9).with(v.me, v.disk.number), false
+	for j, d := range v.heard {
+		switch {
+		case j == v.me:
+		case d.number == 0:
+			silent = true
+		case d.role != saves && d.list.at(v.me) == v.disk.number:
+			return step{join.Run, d.list}
+		case d.role != saves:
+			return step{}
+		default:
+			all = all.with(j, d.number)
+		}
+	}
+	if silent || v.me != 0 {
+		return step{}
+	}
+	return step{join.Run, all}
+}
+
+func serverOf(i int, number uint8) raft.ServerID {
+	return raft.ServerID(fmt.Sprint(pods[i], ".", number))
+}
+
+func (l list) founding() *storage.Founding {
+	f := storage.Founding{Epoch: uint64(l.number())}
+	for i := range 3 {
+		if n := l.at(i); n != 0 {
+			f.Servers = append(f.Servers, raft.Server{ID: serverOf(i, n), Address: raft.ServerAddress(peers[pods[i]])})
+		}
+	}
+	return &f
+}
+
+func (l list) cell() string {
+	id := join.CellID("test", *l.founding())
+	return hex.EncodeToString(id[:])
+}
+
+func listOf(f storage.Founding) (l list) {
+	l = list(f.Epoch) << 9
+	for _, s := range f.Servers {
+		i := slices.Index(pods[:], transport.NodeID(s.ID))
+		l = l.with(i, s.ID[len(s.ID)-1]-'0')
+	}
+	return l
+}

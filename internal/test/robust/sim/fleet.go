@@ -1,0 +1,404 @@
+package sim
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/test/memnet"
+)
+
+// A fleet is a cell together with the platform that runs it and the operator who changes it.
+//
+//	operator   the bubble's main goroutine: takes random steps (steps.go, rollout.go), kills members
+//	           when the cell says that it may (promise.go), and waits for the cell to heal (heal.go)
+//	weather    one goroutine beside the operator: faults that pass and destroy nothing (weather.go)
+//	replicas   one goroutine each, which starts a process again when it ends (replica.go)
+//	ledger     what the programs in the processes were told, and must stay true (ledger.go)
+//
+// Only the operator destroys a disk or the memory of a member, and only where the docs allow it. So
+// a lost write is always the library's fault, except in the steps that call ledger.excuse.
+type fleet struct {
+	t        *testing.T
+	mix      mix
+	start    time.Time
+	net      *memnet.Net
+	register *register
+	ledger   ledger
+
+	// Only the operator uses these fields.
+	rng      *rand.Rand
+	version  version // what new replicas get
+	made     int     // replicas so far
+	step     string  // the step under way
+	lastLoss time.Time
+	weather  *task // nil while it is calm
+
+	mu struct {
+		sync.Mutex
+		replicas []*replica // the oldest first
+		named    []string   // the last answer of the name service
+		namedAt  time.Time
+		tally    Tally
+		timeline []string
+	}
+}
+
+// shape is a kind of cell.
+type shape string
+
+const (
+	deployment   shape = "deployment"    // no disks, Expect
+	machines     shape = "machines"      // disks, Peers
+	statefulSet  shape = "stateful set"  // disks, Expect
+	pairOnDisks  shape = "pair"          // two nodes with disks, and a witness
+	pairInMemory shape = "diskless pair" // two nodes with Expect, and a witness
+)
+
+// shapes has each shape as often as seeds choose it.
+var shapes = []shape{deployment, pairOnDisks, machines, deployment, pairOnDisks, statefulSet, pairInMemory}
+
+// mix is what a seed decides about a fleet before its first step.
+type mix struct {
+	shape     shape
+	replicas  int
+	expect    bool          // the nodes have Expect and Join, not Peers
+	secret    bool          // connections use TLS
+	noHairpin bool          // a node is told its address, and cannot dial it
+	writePace time.Duration // between two writes to the cell
+	slowDisk  time.Duration // of a write, on the disk of every second replica
+	nameTTL   time.Duration // for so long the name service repeats an answer
+	first     version
+
+	releaseOnCrash bool
+}
+
+func (m mix) diskless() bool { return m.shape == deployment || m.shape == pairInMemory }
+
+// version is a release of the operator's program, with its settings.
+type version struct {
+	number      int
+	expect      int
+	witness     bool
+	cacheBytes  int64
+	heartbeat   time.Duration
+	autoReplace time.Duration
+	crashAfter  time.Duration // the process dies so long after each start; 0 = never
+	missing     bool          // the image cannot be pulled, so no process starts
+}
+
+func drawMix(rng *rand.Rand, s shape) mix {
+	m := mix{
+		shape:     s,
+		replicas:  2,
+		expect:    s != machines && (s != pairOnDisks || oneIn(rng, 3)),
+		writePace: pick(rng, time.Second, time.Second, 200*time.Millisecond),
+		nameTTL:   pick(rng, 0, 5*time.Second),
+		first: version{
+			witness:    s == pairOnDisks || s == pairInMemory,
+			cacheBytes: pick[int64](rng, 0, 1<<20),
+			heartbeat:  200 * time.Millisecond,
+		},
+	}
+	switch s {
+	case deployment:
+		m.replicas = pick(rng, 3, 3, 3, 3, 4, 5, 6, 7, 9)
+		m.noHairpin = oneIn(rng, 8)
+	case machines, statefulSet:
+		m.replicas = pick(rng, 3, 3, 3, 5)
+	}
+	if !m.diskless() {
+		m.slowDisk = pick(rng, 0, 0, 2*time.Millisecond, 20*time.Millisecond)
+		m.first.autoReplace = pick(rng, 0, 30*time.Second)
+	}
+	// Handshakes and writes are what costs time, so only small cells have many.
+	m.secret = m.replicas <= 3 && oneIn(rng, 4)
+	if m.replicas <= 3 && oneIn(rng, 6) {
+		m.writePace = 15 * time.Millisecond
+	}
+	m.first.expect = min(m.replicas, votersMost)
+	return m
+}
+
+func newFleet(t *testing.T, seed uint64, s shape) *fleet {
+	f := &fleet{
+		t:        t,
+		start:    time.Now(),
+		net:      memnet.New(),
+		register: newRegister(seed),
+		rng:      rand.New(rand.NewPCG(seed, 60)),
+	}
+	f.mu.tally = make(Tally)
+	f.mix = drawMix(f.rng, s)
+	f.mix.releaseOnCrash = seed%2 == 1
+	f.version = f.mix.first
+	f.net.Fast()
+	f.register.told = f.note
+	f.register.mend()
+	f.ledger.wrong = f.wrong
+	return f
+}
+
+// simulate founds the cell and takes count steps. If only is not empty, each step is the one of
+// that name.
+func (f *fleet) simulate(count int, only string) {
+	defer f.end()
+	f.note("%+v", f.mix)
+	f.step = "founding"
+	f.startAll(f.create(f.mix.replicas, f.version))
+	f.heal()
+	for range count {
+		possible := slices.DeleteFunc(slices.Clone(steps), func(s step) bool {
+			return !s.fits(f) || only != "" && s.name != only
+		})
+		if len(possible) == 0 {
+			return
+		}
+		s := pick(f.rng, possible...)
+		f.take(s)
+		if s.last {
+			return
+		}
+		f.heal()
+	}
+}
+
+func (f *fleet) take(s step) {
+	f.step = s.name
+	f.note("STEP %s, with %d replicas", s.name, len(f.replicas()))
+	f.count(s.name)
+	if !s.calm && !oneIn(f.rng, 3) {
+		f.startWeather()
+		f.sleep(3 * time.Second)
+	}
+	s.take(f)
+}
+
+func (f *fleet) end() {
+	f.stopWeather()
+	f.stopAll(f.replicas(), killed)
+	time.Sleep(15 * time.Second) // for calls to the register that nobody waits for
+}
+
+// create adds replicas at new addresses, and does not start them.
+func (f *fleet) create(n int, v version) []*replica {
+	var made []*replica
+	for range n {
+		made = append(made, f.add(&replica{version: v}))
+	}
+	return made
+}
+
+// add gives a replica its ID, its disk and, if it has none, its address.
+func (f *fleet) add(r *replica) *replica {
+	f.made++
+	r.id = fmt.Sprintf("web-%02d", f.made)
+	r.host = cmp.Or(r.host, fmt.Sprint("10.0.0.", f.made))
+	if !f.mix.diskless() {
+		r.disk = f.newDisk(f.made)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.mu.replicas = append(f.mu.replicas, r)
+	return r
+}
+
+func (f *fleet) newDisk(number int) *hook.Disk {
+	d := new(hook.Disk)
+	if number%2 == 0 {
+		d.Takes.Store(int64(f.mix.slowDisk))
+	}
+	return d
+}
+
+// remove ends replicas at the same moment. Then nothing answers at their addresses.
+func (f *fleet) remove(how ending, list ...*replica) {
+	f.stopAll(list, how)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.mu.replicas = without(f.mu.replicas, list...)
+}
+
+func (f *fleet) replicas() []*replica {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Clone(f.mu.replicas)
+}
+
+func (f *fleet) anyReplica() *replica { return pick(f.rng, f.replicas()...) }
+
+// find returns the replica with an ID, or nil.
+func (f *fleet) find(id string) *replica {
+	for _, r := range f.replicas() {
+		if r.id == id {
+			return r
+		}
+	}
+	return nil
+}
+
+// processes returns the processes that run.
+func (f *fleet) processes() []*process {
+	var list []*process
+	for _, r := range f.replicas() {
+		if p := r.process.Load(); p != nil {
+			list = append(list, p)
+		}
+	}
+	return list
+}
+
+// leaderStatus returns the Status of the newest cell leader. Its ID is empty if nobody leads.
+func (f *fleet) leaderStatus() (leader chubby.Status) {
+	for _, p := range f.processes() {
+		if s := p.node.Status(); s.Role == chubby.RoleLeader && s.Term >= leader.Term {
+			leader = s
+		}
+	}
+	return leader
+}
+
+// options returns the settings with which a replica starts now.
+func (f *fleet) options(r *replica) chubby.Options {
+	o := chubby.Options{
+		ID:               r.id,
+		Cell:             "test",
+		Listen:           r.addr(),
+		HeartbeatTimeout: r.version.heartbeat,
+		AutoReplace:      r.version.autoReplace,
+		CacheBytes:       r.version.cacheBytes,
+		ReleaseOnCrash:   f.mix.releaseOnCrash,
+		MaxLogBytes:      logMost,
+		Insecure:         !f.mix.secret,
+	}
+	if f.mix.secret {
+		o.Secret = bytes.Repeat([]byte("secret"), 6)
+	}
+	switch {
+	case r.spare.Load():
+		o.Join, o.Nonvoter = []string{serviceName + port}, true
+	case f.mix.noHairpin:
+		o.Join, o.Expect = []string{serviceName + port}, r.version.expect
+		o.Listen, o.Advertise = port, r.addr()
+	case f.mix.expect:
+		o.Join, o.Expect = []string{serviceName + port}, r.version.expect
+		o.Listen = port
+	default:
+		o.Peers = make(map[string]string)
+		for _, peer := range f.replicas() {
+			if !peer.spare.Load() {
+				o.Peers[peer.id] = peer.addr()
+			}
+		}
+	}
+	return o
+}
+
+// insist repeats an operator's call, through any node, until it succeeds. The weather ends if it
+// keeps the call from succeeding.
+func (f *fleet) insist(what string, call func(context.Context, *chubby.Node) error) {
+	f.note("%s", what)
+	var err error
+	succeeds := func() bool {
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		defer cancel()
+		ready := slices.DeleteFunc(f.processes(), func(p *process) bool { return !p.wasReady() })
+		if len(ready) == 0 {
+			err = chubby.ErrNoLeader
+			return false
+		}
+		err = call(ctx, pick(f.rng, ready...).node)
+		return err == nil
+	}
+	if !f.await(succeeds) {
+		f.fatal("the operator cannot %s: %v", what, err)
+	}
+}
+
+// await reports whether a condition comes true: in the weather, or else within a minute after it.
+func (f *fleet) await(condition func() bool) bool {
+	if f.weather != nil && poll(30*time.Second, 100*time.Millisecond, condition) {
+		return true
+	}
+	f.stopWeather()
+	return poll(healTime, 100*time.Millisecond, condition)
+}
+
+// sleep lets a random time pass, at most d.
+func (f *fleet) sleep(d time.Duration) { time.Sleep(upTo(f.rng, d)) }
+
+func (f *fleet) count(event string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.mu.tally[event]++
+}
+
+func (f *fleet) note(format string, args ...any) {
+	line := fmt.Sprintf("%9.3fs ", time.Since(f.start).Seconds()) + fmt.Sprintf(format, args...)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.mu.timeline = append(f.mu.timeline, line)
+}
+
+// wrong fails the test. Any goroutine may call it.
+func (f *fleet) wrong(format string, args ...any) {
+	f.t.Errorf("%s at %v: %s", f.mix.shape, time.Since(f.start).Round(time.Millisecond), fmt.Sprintf(format, args...))
+	f.note("WRONG: "+format, args...)
+}
+
+// fatal fails the test and ends the simulation. Only the operator may call it.
+func (f *fleet) fatal(format string, args ...any) {
+	f.wrong("%s: %s", f.step, fmt.Sprintf(format, args...))
+	f.note("%s", f.describe())
+	f.t.FailNow()
+}
+
+// task is a goroutine that runs until its owner stops it.
+type task struct {
+	cancel context.CancelFunc
+	done   sync.WaitGroup
+}
+
+func startTask(run func(context.Context)) *task {
+	ctx, cancel := context.WithCancel(context.Background())
+	t := &task{cancel: cancel}
+	t.done.Go(func() { run(ctx) })
+	return t
+}
+
+func (t *task) stop() {
+	t.cancel()
+	t.done.Wait()
+}
+
+// poll reports whether a condition comes true within d.
+func poll(d, every time.Duration, condition func() bool) bool {
+	for end := time.Now().Add(d); !condition(); time.Sleep(every) {
+		if time.Now().After(end) {
+			return false
+		}
+	}
+	return true
+}
+
+func pick[T any](rng *rand.Rand, list ...T) T { return list[rng.IntN(len(list))] }
+
+func oneIn(rng *rand.Rand, n int) bool { return rng.IntN(n) == 0 }
+
+func shuffled[T any](rng *rand.Rand, list []T) []T {
+	list = slices.Clone(list)
+	rng.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
+	return list
+}
+
+func without[T comparable](list []T, drop ...T) []T {
+	return slices.DeleteFunc(slices.Clone(list), func(v T) bool { return slices.Contains(drop, v) })
+}

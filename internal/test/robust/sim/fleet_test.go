@@ -1,0 +1,93 @@
+package sim
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+var (
+	fleets    = flag.Int("fleets", 0, "how many cells TestFleets simulates, from -seed on")
+	stepCount = flag.Int("steps", 3, "how many steps the operator of each cell takes in TestFleets")
+	onlyStep  = flag.String("step", "", "the only step that the operator takes; by default all that fit")
+	onlyShape = flag.String("shape", "", "the kind of each cell in TestFleets; by default its seed says so")
+)
+
+// TestFleets simulates cells of each kind while operators change them. Each promise that a member
+// may go must be true, and each cell must heal.
+func TestFleets(t *testing.T) {
+	if *fleets == 0 {
+		t.Skip("name a number of cells with -fleets")
+	}
+	first := *firstSeed
+	if first == 0 {
+		first = uint64(time.Now().UnixNano()) % 1e9
+	}
+	sum, start, worked, n := make(Tally), time.Now(), spent(), 0
+	for ; n < *fleets && (*budget == 0 || time.Since(start) < *budget); n++ {
+		for event, times := range operate(t, first+uint64(n)) {
+			sum[event] += times
+		}
+	}
+	t.Logf("%d cells from seed %d on in %v of a processor: %v", n, first, (spent() - worked).Round(time.Millisecond), sum)
+	if n < 300 || *onlyStep != "" || *onlyShape != "" {
+		return
+	}
+	for _, event := range operatorEvents() {
+		if sum[event] == 0 {
+			t.Errorf("no %q in %d cells: they do not show what they are to show", event, n)
+		}
+	}
+}
+
+// operate simulates the fleet of one seed, and returns how often each event happened.
+func operate(t *testing.T, seed uint64) Tally {
+	kind := shapes[seed%uint64(len(shapes))]
+	if *onlyShape != "" {
+		kind = shape(*onlyShape)
+	}
+	again := fmt.Sprintf("go -C internal/test/robust test ./sim -run 'TestFleets$' -fleets 1 -seed %d -steps %d -step %q -shape %q",
+		seed, *stepCount, *onlyStep, kind)
+	stuck := time.AfterFunc(patience, func() { panic("the cell does not end\nagain: " + again) }) // in no bubble
+	defer stuck.Stop()
+	var f *fleet
+	t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
+		worked := spent()
+		defer func() {
+			t.Logf("%s of %d: %v of a processor", kind, f.mix.replicas, (spent() - worked).Round(time.Millisecond))
+			if t.Failed() || *live {
+				path := filepath.Join(*artifacts, fmt.Sprintf("chubby-operators-%d.txt", seed))
+				err := os.WriteFile(path, []byte(strings.Join(f.mu.timeline, "\n")+"\n"), 0o600)
+				t.Logf("what happened is in %s (%v)\nagain: %s", path, err, again)
+			}
+		}()
+		synctest.Test(t, func(t *testing.T) {
+			f = newFleet(t, seed, kind)
+			f.simulate(*stepCount, *onlyStep)
+		})
+	})
+	return f.mu.tally
+}
+
+// operatorEvents are the events of which a long run has each.
+func operatorEvents() []string {
+	events := []string{
+		"cure: delete the pod", "cure: mend the credentials", "cure: replace", "cure: recover",
+		"recover needs LoseWrites", "address used again", "Expect changed", "service leader elected",
+	}
+	for _, s := range steps {
+		events = append(events, s.name)
+	}
+	for _, p := range promises {
+		events = append(events, "cashed "+p.name)
+	}
+	for _, g := range gusts {
+		events = append(events, string(g.kind))
+	}
+	return events
+}

@@ -1,0 +1,146 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/test/memnet"
+)
+
+const (
+	serviceName = "orders" // has the addresses of all replicas of a fleet
+	port        = ":8900"
+)
+
+var (
+	errDead     = errors.New("the process is dead")
+	errReadOnly = errors.New("status 403 AccessDenied")
+)
+
+// link is all that one process of a fleet has of the world: its chubby.Network, and its
+// chubby.Witness. A node needs some time to stop, so the link is what dies at once.
+type link struct {
+	fleet   *fleet
+	replica *replica
+	host    *memnet.Host
+	dead    atomic.Bool
+	hang    atomic.Bool // the next request to the register gets no answer
+}
+
+// cut lets nothing out any more. With silent, the peers do not even learn that connections end.
+func (l *link) cut(silent bool) {
+	l.dead.Store(true)
+	if !silent && l.leaveProof() {
+		return
+	}
+	for _, r := range l.fleet.replicas() {
+		if silent {
+			l.fleet.net.Forget(l.replica.host, r.host)
+		} else {
+			l.fleet.net.Reset(l.replica.host, r.host)
+		}
+	}
+}
+
+func (l *link) LookupHost(_ context.Context, name string) (hook.Hosts, error) {
+	if name != serviceName {
+		return hook.Hosts{name}, nil
+	}
+	f := l.fleet
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if time.Since(f.mu.namedAt) >= f.mix.nameTTL {
+		f.mu.named, f.mu.namedAt = nil, time.Now()
+		for _, r := range f.mu.replicas {
+			f.mu.named = append(f.mu.named, r.host)
+		}
+	}
+	if len(f.mu.named) == 0 {
+		return nil, &net.DNSError{Err: "no such host", Name: name, IsNotFound: true}
+	}
+	return slices.Clone(f.mu.named), nil
+}
+
+func (l *link) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	exists := slices.ContainsFunc(l.fleet.replicas(), func(r *replica) bool { return r.addr() == addr })
+	switch {
+	case l.dead.Load():
+		return nil, errDead
+	case !exists, l.fleet.mix.noHairpin && addr == l.replica.addr():
+		pause(ctx, 10*time.Second)
+		return nil, errors.Join(ctx.Err(), memnet.ErrTimeout)
+	}
+	c, err := l.host.Dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	return linkConn{c, l}, nil
+}
+
+func (l *link) Listen(ctx context.Context, addr string) (net.Listener, error) {
+	inner, err := l.host.Listen(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	return linkListener{inner, l}, nil
+}
+
+type linkListener struct {
+	net.Listener
+	link *link
+}
+
+func (l linkListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return linkConn{c, l.link}, nil
+}
+
+type linkConn struct {
+	net.Conn
+	link *link
+}
+
+func (c linkConn) Write(b []byte) (int, error) {
+	if c.link.dead.Load() {
+		return 0, errDead
+	}
+	return c.Conn.Write(b)
+}
+
+func (l *link) Load(ctx context.Context) ([]byte, string, error) {
+	if err := l.reachRegister(ctx); err != nil {
+		return nil, "", err
+	}
+	return l.fleet.register.Load(ctx)
+}
+
+func (l *link) Swap(ctx context.Context, version string, value []byte) error {
+	if err := l.reachRegister(ctx); err != nil {
+		return err
+	}
+	if l.replica.readOnly.Load() {
+		time.Sleep(5 * time.Millisecond)
+		return errReadOnly
+	}
+	return l.fleet.register.Swap(ctx, version, value)
+}
+
+func (l *link) reachRegister(ctx context.Context) error {
+	if l.dead.Load() {
+		return errDead
+	}
+	if l.hang.Swap(false) {
+		l.fleet.note("a request of %s to the register gets no answer", l.replica)
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	return nil
+}

@@ -1,0 +1,241 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/frontend/health"
+	"github.com/chubbygo/chubby/internal/hook"
+)
+
+// replica is a pod or a machine of a fleet. The operator changes its plain fields only while it is
+// stopped.
+type replica struct {
+	id, host string
+	version  version
+	disk     *hook.Disk // nil in a cell without disks
+
+	supervisor *task // nil while the replica is stopped
+	ending     ending
+	process    atomic.Pointer[process] // nil while none runs
+	removed    atomic.Bool             // the operator has begun to remove it
+	spare      atomic.Bool             // it joins as a nonvoter
+	setBack    atomic.Bool             // its disk is an older copy, so its node may refuse to run
+	readOnly   atomic.Bool             // its credentials cannot write the register
+}
+
+func (r *replica) addr() string { return r.host + port }
+
+func (r *replica) String() string { return r.id }
+
+// ending is the way in which a process ends.
+type ending string
+
+const (
+	closed   ending = "is closed"       // after SIGTERM
+	killed   ending = "is killed"       // its connections are reset
+	powerCut ending = "loses its power" // its connections fall silent, and unsynced writes are lost
+)
+
+// process is one run of the operator's program.
+type process struct {
+	id      string
+	node    *chubby.Node
+	hooks   *hook.Hooks
+	link    *link
+	crash   chan struct{} // the weather sends on it to kill the process
+	ready   chan struct{} // closed when WaitReady has returned nil
+	readyAt time.Time     // set before ready is closed
+}
+
+// wasReady reports whether the process has passed its startup probe.
+func (p *process) wasReady() bool {
+	select {
+	case <-p.ready:
+		return true
+	default:
+		return false
+	}
+}
+
+// available reports whether a process runs that passed its startup probe at least d ago.
+func (r *replica) available(d time.Duration) bool {
+	p := r.process.Load()
+	return p != nil && p.wasReady() && time.Since(p.readyAt) >= d
+}
+
+// startAll starts those replicas that are stopped.
+func (f *fleet) startAll(list []*replica) {
+	for _, r := range list {
+		if r.supervisor != nil {
+			continue
+		}
+		f.note("%s starts at %s: %+v", r, r.host, r.version)
+		first := f.open(r)
+		r.supervisor = startTask(func(ctx context.Context) { f.supervise(ctx, r, first) })
+	}
+}
+
+// stopAll ends the processes of replicas at the same moment, and returns when all have ended.
+func (f *fleet) stopAll(list []*replica, how ending) {
+	var all sync.WaitGroup
+	for _, r := range list {
+		if r.supervisor == nil {
+			continue
+		}
+		f.note("%s %s", r, how)
+		r.ending = how
+		all.Go(r.supervisor.stop)
+		r.supervisor = nil
+	}
+	all.Wait()
+	f.lastLoss = time.Now()
+}
+
+func (f *fleet) stop(r *replica, how ending) { f.stopAll([]*replica{r}, how) }
+
+// supervise starts the process of a replica again whenever it ends, as the kubelet or systemd does.
+func (f *fleet) supervise(ctx context.Context, r *replica, p *process) {
+	for p != nil {
+		err := f.runProcess(ctx, r, p)
+		if err != nil {
+			f.nodeEnded(r, err)
+		}
+		if health.Lasting(err) {
+			return
+		}
+		if r.version.crashAfter > 0 {
+			pause(ctx, 4*time.Second)
+		}
+		pause(ctx, time.Second)
+		if ctx.Err() != nil {
+			return
+		}
+		p = f.open(r)
+	}
+}
+
+// nodeEnded judges a node that stopped by itself, or did not open.
+func (f *fleet) nodeEnded(r *replica, err error) {
+	f.note("%s ended by itself: %v", r, err)
+	removed := r.removed.Load() && errors.Is(err, chubby.ErrRemoved)
+	refused := r.setBack.Load() && errors.Is(err, chubby.ErrCorrupt)
+	if !removed && !refused && !f.ledger.isExcused() {
+		f.wrong("%s ended by itself: %v", r, err)
+	}
+}
+
+// open starts a process. It returns nil if there is none.
+func (f *fleet) open(r *replica) *process {
+	if r.version.missing {
+		return nil
+	}
+	p := &process{
+		id:    r.id,
+		hooks: &hook.Hooks{Disk: r.disk, Gate: new(hook.Gate)},
+		link:  &link{fleet: f, replica: r, host: f.net.Host(r.host)},
+		crash: make(chan struct{}),
+		ready: make(chan struct{}),
+	}
+	o := f.options(r)
+	o.Hooks, o.Network, o.Logger = p.hooks, p.link, slog.New(timelineHandler{f, r.id})
+	if r.version.witness {
+		o.Witness = p.link
+	}
+	var err error
+	p.node, err = chubby.Open(o)
+	if err != nil {
+		f.nodeEnded(r, err)
+		return nil
+	}
+	r.process.Store(p)
+	return p
+}
+
+// runProcess runs the program until ctx ends or the process dies. It returns the fault with which
+// the node stopped by itself, if it did.
+func (f *fleet) runProcess(ctx context.Context, r *replica, p *process) error {
+	program := startTask(func(ctx context.Context) { f.runProgram(ctx, p) })
+	var bug <-chan time.Time
+	if r.version.crashAfter > 0 {
+		bug = time.After(r.version.crashAfter)
+	}
+	how := killed
+	select {
+	case <-ctx.Done():
+		how = r.ending
+	case <-bug:
+		f.note("%s crashes", r)
+	case <-p.crash:
+	case <-p.node.Done():
+	}
+	fault := p.node.Err()
+	r.process.Store(nil)
+	if how == closed {
+		program.stop()
+	} else {
+		p.link.cut(how == powerCut)
+		p.hooks.Abrupt.Store(true)
+	}
+	switch {
+	case r.disk != nil && how == killed:
+		r.disk.Kill()
+	case r.disk != nil && how == powerCut:
+		r.disk.Crash()
+	}
+	p.hooks.Gate.Open()
+	if err := p.node.Close(); err != nil {
+		f.wrong("%s: Close: %v", r, err)
+	}
+	program.stop()
+	return fault
+}
+
+// runProgram is the service with the node inside: it campaigns, writes and reads.
+func (f *fleet) runProgram(ctx context.Context, p *process) {
+	var parts sync.WaitGroup
+	defer parts.Wait()
+	parts.Go(func() {
+		// The error is that of ctx or of the node, and runProcess watches both.
+		_ = p.node.RunLeader(ctx, "/leader", nil, func(ctx context.Context, l *chubby.Leadership) error {
+			f.note("%s leads the service", p.id)
+			f.count("service leader elected")
+			f.ledger.lead(ctx, p, l.Sequencer())
+			return nil
+		})
+	})
+	if p.node.WaitReady(ctx) != nil {
+		return
+	}
+	f.note("%s is ready", p.id)
+	p.readyAt = time.Now()
+	close(p.ready)
+	for ctx.Err() == nil {
+		call, cancel := context.WithTimeout(ctx, 5*time.Second)
+		_ = f.ledger.write(call, p) // any outcome will do in bad weather
+		cancel()
+		pause(ctx, f.mix.writePace*time.Duration(max(len(f.replicas()), 1)))
+	}
+}
+
+// timelineHandler writes what nodes log into the timeline of a fleet.
+type timelineHandler struct {
+	fleet *fleet
+	id    string
+}
+
+func (h timelineHandler) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelInfo }
+func (h timelineHandler) WithGroup(string) slog.Handler                { return h }
+func (h timelineHandler) WithAttrs([]slog.Attr) slog.Handler           { return h }
+
+func (h timelineHandler) Handle(_ context.Context, l slog.Record) error {
+	text := l.Message
+	l.Attrs(func(a slog.Attr) bool { text += " " + a.String(); return true })
+	h.fleet.note("  %s: %s", h.id, text)
+	return nil
+}
