@@ -66,7 +66,7 @@ var levels = map[health.State][2]string{
 	health.Refusing: {"bad", "✕"}, health.NoLeader: {"bad", "✕"}, health.NoMajority: {"bad", "✕"}, health.Unreachable: {"bad", "✕"},
 }
 
-func clock(t time.Time) string { return t.UTC().Format(time.TimeOnly) }
+func formatTime(t time.Time) string { return t.UTC().Format(time.TimeOnly) }
 
 // look makes the page of what a round brought. query is that of the request.
 func (r *round) look(query url.Values, overview *chubby.Overview, hidden bool) *view {
@@ -87,7 +87,7 @@ func (r *round) look(query url.Values, overview *chubby.Overview, hidden bool) *
 	}
 	v.Several = len(v.Findings) > 1
 	v.Command = v.Next != "" && len(r.report.Findings) > 0 && slices.Contains(r.report.Findings[0].Type, v.Next)
-	v.Self, v.AsOf = health.Plain(r.own.ID), clock(r.ended)
+	v.Self, v.AsOf = health.Plain(r.own.ID), formatTime(r.ended)
 	answers := make(map[string]*chubby.Status)
 	for i := range r.answers {
 		if a := &r.answers[i]; a.Err == nil {
@@ -252,7 +252,7 @@ func locksOf(r *round, query url.Values, o *chubby.Overview, hidden bool) (v loc
 	case o.Time.IsZero():
 		v.Note = "This node has not caught up with the cell yet: what it shows may be old."
 	case r.ended.Sub(o.Time) > stale, r.report.State == health.NoMajority:
-		v.Note = "As it was at " + clock(o.Time) + " UTC, when this node was last in touch with the cell."
+		v.Note = "As it was at " + formatTime(o.Time) + " UTC, when this node was last in touch with the cell."
 	case v.Search != "" && shown == 0:
 		v.Note = "No path and no holder has these words."
 	case shown == 0 && s.Locks+s.Waiters > 0:

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/base/clock"
 )
 
 // crowdArgument makes this program a part of the crowd: addresses follow.
@@ -149,7 +149,7 @@ func (d *driver) comeBack(dir string) (err error) {
 type host struct {
 	ip    net.IP
 	turns turns
-	hook.Clock
+	clock.Clock
 }
 
 // AfterFunc rounds short waits up. A client with a lock looks at its clock 20 times a second, and 10,000 of them would need more than
@@ -266,7 +266,7 @@ func (c *crowd) answer(question string) (answer string, err error) {
 		return "true", eachIndex(n, func(i int) (err error) {
 			o := chubby.DialOptions{Addrs: c.addrs, Secret: secret}
 			if runtime.GOOS == "linux" {
-				o.Network = host{net.IPv4(127, 1, byte(i/50>>8), byte(i/50)), turns, hook.SystemClock()} // as if 50 of them shared a machine
+				o.Network = host{net.IPv4(127, 1, byte(i/50>>8), byte(i/50)), turns, clock.System()} // as if 50 of them shared a machine
 			}
 			if c.clients[i], err = chubby.Dial(ctx, o); err == nil {
 				c.locks[i], err = c.clients[i].Lock(ctx, fmt.Sprintf("/crowd/%d/%d", part, i))

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby/fence"
+	"github.com/chubbygo/chubby/internal/base/clock"
 	"github.com/chubbygo/chubby/internal/base/fault"
 	"github.com/chubbygo/chubby/internal/base/pace"
 	"github.com/chubbygo/chubby/internal/hook"
@@ -30,7 +31,7 @@ import (
 type Cell struct {
 	opts      Config
 	transport *transport.Transport
-	clock     hook.Clock
+	clock     clock.Clock
 	owner     atomic.Pointer[Owner] // nil until a majority has answered
 	principal string                // of the Client; set before owner
 	numbers   atomic.Uint64         // the last number that was given to a watch, a list or a backup
@@ -92,7 +93,7 @@ type Config struct {
 		Dial(ctx context.Context, addr string) (net.Conn, error)
 	}
 	Security *transport.Security
-	Clock    hook.Clock
+	Clock    clock.Clock
 	Logger   *slog.Logger
 	Calls    *pace.Calls // those of the Client that are on their way
 	// Allows says whether a member may be dialled at an address that the cell tells; nil = wherever it is.
@@ -128,7 +129,7 @@ func New(o Config) (*Cell, error) {
 		r.mu.links = append(r.mu.links, r.newLink(addr, false))
 	}
 	for _, l := range r.mu.links {
-		t.Spawn(l.run)
+		t.TryGo(l.run)
 	}
 	return r, nil
 }
@@ -192,7 +193,7 @@ func (r *Cell) Meet(ctx context.Context) (wire.Attached, error) {
 func (r *Cell) Serve(owner Owner, principal string) {
 	r.principal = principal
 	r.owner.Store(&owner)
-	r.transport.Spawn(r.steer)
+	r.transport.TryGo(r.steer)
 }
 
 // verdict is what came of one attempt of a call.
@@ -437,7 +438,7 @@ func (r *Cell) PeekEntry(ctx context.Context, path string, seen uint64) (cell.Gl
 	return cell.Glimpse{Entry: a.Entry, Revision: a.Revision, Age: age}, err
 }
 
-func (r *Cell) Spawn(f func()) bool     { return r.transport.Spawn(f) }
+func (r *Cell) TryGo(f func()) bool     { return r.transport.TryGo(f) }
 func (r *Cell) Life() context.Context   { return r.ctx }
 func (r *Cell) Halted() <-chan struct{} { return r.halt }
 func (r *Cell) StopCause() error        { return fault.ErrClosed }

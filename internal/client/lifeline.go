@@ -26,7 +26,7 @@ func (r *Cell) KeepLifelines() *lifeline.Holder {
 		Unsupported: r.transport.LifelinesUnsupported(),
 		Logger:      r.opts.Logger,
 	})
-	r.Spawn(func() { h.Run(r.ctx) })
+	r.TryGo(func() { h.Run(r.ctx) })
 	return h
 }
 

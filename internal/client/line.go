@@ -58,7 +58,7 @@ func (r *Cell) leader(ctx context.Context, conns []*memberConn) *memberConn {
 		reached[string(c.stream.Other().Server)] = true
 	}
 	for _, c := range conns {
-		if !r.Spawn(func() {
+		if !r.TryGo(func() {
 			t, _ := ask(ctx, c, wire.KindContact, nil, contactTime, wire.ParseContact) // an error counts as no contact
 			found <- outcome{c, t}
 		}) {

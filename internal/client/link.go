@@ -373,7 +373,7 @@ func (r *Cell) choose() bool {
 	defer cancel()
 	outcomes := make(chan outcome, len(others))
 	for _, c := range others {
-		if !r.Spawn(func() {
+		if !r.TryGo(func() {
 			inContact, answered := r.inContact(ctx, c)
 			outcomes <- outcome{c, inContact, answered}
 		}) {

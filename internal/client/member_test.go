@@ -12,9 +12,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/chubbygo/chubby/internal/base/clock"
 	"github.com/chubbygo/chubby/internal/base/pace"
 	"github.com/chubbygo/chubby/internal/client"
-	"github.com/chubbygo/chubby/internal/hook"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/state/command"
 	"github.com/chubbygo/chubby/internal/state/level"
@@ -184,7 +184,7 @@ func (o *owner) NewEpoch(epoch uint64) {
 
 // config is that of a client of the members.
 func config(net *memnet.Net, members ...*member) client.Config {
-	c := client.Config{Cell: "test", Network: net.Host("client"), Clock: hook.SystemClock(), Logger: slog.New(slog.DiscardHandler), Calls: new(pace.Calls)}
+	c := client.Config{Cell: "test", Network: net.Host("client"), Clock: clock.System(), Logger: slog.New(slog.DiscardHandler), Calls: new(pace.Calls)}
 	for _, m := range members {
 		c.Addrs = append(c.Addrs, m.name+":1")
 	}

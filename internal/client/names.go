@@ -33,7 +33,7 @@ func (r *Cell) inquire(c *memberConn) bool {
 	if !r.learning.CompareAndSwap(false, true) {
 		return false
 	}
-	begun := r.Spawn(func() {
+	begun := r.TryGo(func() {
 		defer func() {
 			r.learning.Store(false)
 			r.mu.Lock()
@@ -98,7 +98,7 @@ func (r *Cell) learn(c *memberConn) {
 	}
 	for _, l := range came {
 		r.opts.Logger.Info("the cell has a member at an address that this client was not given", "addr", l.addr, "told by", c.addr)
-		r.transport.Spawn(l.run)
+		r.transport.TryGo(l.run)
 	}
 }
 

@@ -198,7 +198,7 @@ type DiskHandle struct {
 	boot string
 }
 
-// Boot is what MachineBoot is for a real disk: it differs after each Crash.
+// Boot is what clock.BootID is for a real disk: it differs after each Crash.
 func (h *DiskHandle) Boot() string { return h.boot }
 
 // Close gives the disk up. What was written stays, synced or not, as it does when a process ends. Idempotent.
@@ -287,10 +287,3 @@ func (h *DiskHandle) Keys(table, prefix string) ([]string, error) {
 	}
 	return slices.Clone(keys[i:j]), nil
 }
-
-// MachineBoot names the run of this machine from one start of its kernel to the next: what a process wrote and did not
-// sync is safe from the process's end for as long as it stays the same. It is "" where the machine does not tell.
-//
-// On Linux it is the kernel's boot_id, on macOS its boot session. Other systems tell when they were started only, by a
-// clock that is set while they run.
-func MachineBoot() string { return machineBoot() }

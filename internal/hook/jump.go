@@ -3,11 +3,13 @@ package hook
 import (
 	"sync"
 	"time"
+
+	"github.com/chubbygo/chubby/internal/base/clock"
 )
 
 // JumpClock is the clock of a bubble that can jump ahead of it. Its timers do not jump.
 type JumpClock struct {
-	Clock
+	clock.Clock
 	mu    sync.Mutex
 	ahead time.Duration
 	next  time.Duration // added to ahead once the clock has been read

@@ -148,7 +148,7 @@ func (t *Transport) acceptLifeline(raw, conn net.Conn, from PeerInfo) error {
 	}
 	err = errors.Join(t.greetBack(conn, nil), raw.SetDeadline(time.Time{}))
 	// In a new goroutine: the handshake has grown the stack of this one, and there may be thousands.
-	if err == nil && !t.Spawn(func() {
+	if err == nil && !t.TryGo(func() {
 		defer func() { <-places }()
 		defer t.drop(raw)
 		t.c.Lifeline(t.ctx, from, lifeline.Conn{Stream: conn, Socket: socket})

@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/base/clock"
 	"github.com/chubbygo/chubby/internal/protocol/readlease"
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
@@ -16,7 +16,7 @@ import (
 // raft decides a vote, also when the candidate has given up.
 func TestVotesWaitForReadLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, clock := memnet.New(), hook.TimeClock()
+		net, clock := memnet.New(), clock.Time()
 		theirs, ours := readlease.New(clock), readlease.New(clock)
 		a := newTestTransport(t, net, "n1", func(c *Config) { c.ReadLease = theirs })
 		b := newTestTransport(t, net, "n2", func(c *Config) { c.ReadLease = ours })

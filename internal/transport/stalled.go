@@ -37,7 +37,7 @@ func (t *Transport) RunsUnreached(id raft.ServerID) bool {
 	runs := stalls && time.Since(p.mu.line.ran) < faultLasts
 	p.mu.Unlock()
 	if stalls && !runs && p.probing.CompareAndSwap(false, true) {
-		t.Spawn(func() {
+		t.TryGo(func() {
 			defer p.probing.Store(false)
 			if t.hangsUp(p.ctx, stalled.addr) {
 				p.mu.Lock()

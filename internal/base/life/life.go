@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	// patience is how long a node that had a fault may take to end: more than its store waits for a disk when it is closed.
-	patience = 15 * time.Second
-	// longPatience is that of a node without one, whose end may only be slow. But a disk that nobody writes to can hang as well, in
+	// faultStopTimeout is how long a node that had a fault may take to end: more than its store waits for a disk when it is closed.
+	faultStopTimeout = 15 * time.Second
+	// stopTimeout is that of a node without one, whose end may only be slow. But a disk that nobody writes to can hang as well, in
 	// a read or when it is asked for its free space, and no fault tells of that.
-	longPatience = 30 * time.Second
+	stopTimeout = 30 * time.Second
 )
 
 // Group is the goroutines of one node. It ends in two steps: first calls return, then the goroutines do. All methods are
@@ -30,13 +30,13 @@ type Group struct {
 	log *slog.Logger
 	end func() // ends everything else
 
-	ctx      context.Context
-	cancel   context.CancelFunc
-	stopping chan struct{}
-	failed   chan struct{} // closed by the first Fail
-	done     chan struct{}
-	wg       sync.WaitGroup // all but those that wait for raft
-	offers   sync.WaitGroup // those
+	ctx         context.Context
+	cancel      context.CancelFunc
+	stopping    chan struct{}
+	failed      chan struct{} // closed by the first Fail
+	done        chan struct{}
+	wg          sync.WaitGroup // all but those that wait for raft
+	raftWaiters sync.WaitGroup // those
 
 	mu struct {
 		sync.Mutex
@@ -130,14 +130,14 @@ func (g *Group) Stop() {
 func (g *Group) finish(ended <-chan struct{}) {
 	defer close(g.done)
 	start := time.Now()
-	t := time.NewTimer(longPatience)
+	t := time.NewTimer(stopTimeout)
 	defer t.Stop()
 	select {
 	case <-ended:
 		return
 	case <-t.C:
 	case <-g.failed: // also while the node is being closed
-		t.Reset(min(patience, longPatience-time.Since(start)))
+		t.Reset(min(faultStopTimeout, stopTimeout-time.Since(start)))
 		select {
 		case <-ended:
 			return
@@ -156,14 +156,14 @@ func (g *Group) Wait() {
 	g.mu.noSpawn = true
 	g.mu.Unlock()
 	g.wg.Wait()
-	g.offers.Wait()
+	g.raftWaiters.Wait()
 }
 
-// AwaitOffers waits until raft has answered all offers, but not longer than d. It reports whether it has.
-func (g *Group) AwaitOffers(d time.Duration) bool {
+// AwaitRaft waits until raft has answered all offers, but not longer than d. It reports whether it has.
+func (g *Group) AwaitRaft(d time.Duration) bool {
 	done := make(chan struct{})
 	go func() {
-		g.offers.Wait()
+		g.raftWaiters.Wait()
 		close(done)
 	}()
 	t := time.NewTimer(d)
@@ -180,22 +180,22 @@ func (g *Group) AwaitOffers(d time.Duration) bool {
 func (g *Group) Go(f func()) { g.wg.Go(f) }
 
 // GoRaft is Go for what waits for raft.
-func (g *Group) GoRaft(f func()) { g.offers.Go(f) }
+func (g *Group) GoRaft(f func()) { g.raftWaiters.Go(f) }
 
-// Offer runs f, which waits for what raft makes of an offer, among those that bring it commands: they are given the time to
+// TryGoRaft runs f, which waits for what raft makes of an offer, among those that bring it commands: they are given the time to
 // learn that. It reports false, and does not run f, when the end has begun.
-func (g *Group) Offer(f func()) bool {
+func (g *Group) TryGoRaft(f func()) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.mu.started || g.mu.closing {
 		return false
 	}
-	g.offers.Go(f)
+	g.raftWaiters.Go(f)
 	return true
 }
 
-// Spawn is Go that reports false, and does not run f, when the node has stopped.
-func (g *Group) Spawn(f func()) bool {
+// TryGo is Go that reports false, and does not run f, when the node has stopped.
+func (g *Group) TryGo(f func()) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.mu.noSpawn || g.ctx.Err() != nil {

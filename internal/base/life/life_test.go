@@ -39,7 +39,7 @@ func begin(takes time.Duration) (g *Group, ends *atomic.Int64) {
 
 func TestEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g, ends := begin(longPatience - time.Second)
+		g, ends := begin(stopTimeout - time.Second)
 		if g.Stopped() || g.Err() != nil || g.Life().Err() != nil || isClosed(g.Done()) {
 			t.Error("it has ended before it began")
 		}
@@ -51,7 +51,7 @@ func TestEnd(t *testing.T) {
 		if !g.Stopped() || !isClosed(g.Halted()) {
 			t.Error("calls go on")
 		}
-		time.Sleep(longPatience - 2*time.Second)
+		time.Sleep(stopTimeout - 2*time.Second)
 		if isClosed(g.Done()) || g.Life().Err() != nil {
 			t.Error("Done does not wait for the end")
 		}
@@ -70,9 +70,9 @@ func TestEndAfterFault(t *testing.T) {
 		want          time.Duration
 	}{
 		"by itself":           {false, false, time.Second},
-		"hanging":             {false, true, patience},
+		"hanging":             {false, true, faultStopTimeout},
 		"closed":              {true, false, time.Second},
-		"closed, and hanging": {true, true, patience},
+		"closed, and hanging": {true, true, faultStopTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -115,8 +115,8 @@ func TestEndHangsWithoutFault(t *testing.T) {
 		g.Closing()
 		g.Stop()
 		<-g.Done()
-		if took := time.Since(start); took != longPatience || g.Err() != nil {
-			t.Errorf("Done after %v, want %v; Err is %v", took, longPatience, g.Err())
+		if took := time.Since(start); took != stopTimeout || g.Err() != nil {
+			t.Errorf("Done after %v, want %v; Err is %v", took, stopTimeout, g.Err())
 		}
 		time.Sleep(time.Hour) // until what hangs is over
 	})
@@ -129,11 +129,11 @@ func TestEndLateFault(t *testing.T) {
 		start := time.Now()
 		g.Closing()
 		g.Stop()
-		time.Sleep(longPatience - time.Second)
+		time.Sleep(stopTimeout - time.Second)
 		g.Fail(errDisk)
 		<-g.Done()
-		if took := time.Since(start); took != longPatience {
-			t.Errorf("Done after %v, want %v", took, longPatience)
+		if took := time.Since(start); took != stopTimeout {
+			t.Errorf("Done after %v, want %v", took, stopTimeout)
 		}
 		time.Sleep(time.Hour)
 	})
@@ -147,19 +147,19 @@ func TestWait(t *testing.T) {
 		work := func() {
 			running.Add(1)
 			<-g.Life().Done()
-			time.Sleep(longPatience / 2)
+			time.Sleep(stopTimeout / 2)
 			running.Add(-1)
 		}
 		g.Go(work)
 		g.GoRaft(work)
-		if !g.Spawn(work) || !g.Offer(work) {
+		if !g.TryGo(work) || !g.TryGoRaft(work) {
 			t.Error("refused while the node runs")
 		}
 		synctest.Wait()
 		if n := running.Load(); n != 4 {
 			t.Errorf("%d of 4 run", n)
 		}
-		if g.AwaitOffers(time.Second) {
+		if g.AwaitRaft(time.Second) {
 			t.Error("offers that wait count as answered")
 		}
 		g.Stop()
@@ -167,10 +167,10 @@ func TestWait(t *testing.T) {
 		if n := running.Load(); n != 0 {
 			t.Errorf("%d still run", n)
 		}
-		if g.Spawn(work) || g.Offer(work) {
+		if g.TryGo(work) || g.TryGoRaft(work) {
 			t.Error("a goroutine begins after the end")
 		}
-		if !g.AwaitOffers(time.Second) {
+		if !g.AwaitRaft(time.Second) {
 			t.Error("there are offers after the end")
 		}
 	})
@@ -184,7 +184,7 @@ func TestClosing(t *testing.T) {
 			t.Errorf("a session that ends by itself: %v", err)
 		}
 		g.Closing()
-		if g.Offer(func() {}) {
+		if g.TryGoRaft(func() {}) {
 			t.Error("an offer is taken after Close")
 		}
 		if err := g.LostCause(); !errors.Is(err, fault.ErrClosed) {

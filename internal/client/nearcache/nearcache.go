@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/chubbygo/chubby/internal/base/clock"
 	"github.com/chubbygo/chubby/internal/base/fault"
 	"github.com/chubbygo/chubby/internal/base/pace"
-	"github.com/chubbygo/chubby/internal/hook"
 	"github.com/chubbygo/chubby/internal/protocol/cache"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/state/command"
@@ -39,11 +39,11 @@ type Config struct {
 	Lease    time.Duration // how long leases are, until the leader says so
 	Idle     int           // renewals without use, after which the lease is left to end
 	Rests    bool          // without use the leader is left too, until somebody reads again; nor is a lease renewed for nothing
-	Clock    hook.Clock
+	Clock    clock.Clock
 	Logger   *slog.Logger
 
 	Life  context.Context
-	Spawn func(f func()) bool
+	TryGo func(f func()) bool
 	// Find waits for a way to the cell leader.
 	Find func(ctx context.Context) (Leader, error)
 }
@@ -98,7 +98,7 @@ func (k *Cache) Asks(path string) bool { return k.store.Asked(path) }
 // Fill asks the cell leader, and keeps the answer if it may. It reports false if that has to be asked in another way.
 func (k *Cache) Fill(ctx context.Context, path string) (wire.Answer, bool) {
 	k.used.Store(true)
-	if !k.running.Load() && k.running.CompareAndSwap(false, true) && !k.c.Spawn(k.run) {
+	if !k.running.Load() && k.running.CompareAndSwap(false, true) && !k.c.TryGo(k.run) {
 		return wire.Answer{}, false // for good
 	}
 	l := k.link.Load()

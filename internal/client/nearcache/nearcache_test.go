@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/base/clock"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/state/command"
 )
@@ -68,8 +68,8 @@ func inBubble(t *testing.T, f func(t *testing.T, k *Cache, l *leader)) {
 		defer wg.Wait()
 		defer end()
 		f(t, New(Config{
-			MaxBytes: 1 << 20, Lease: lease, Idle: 3, Rests: true, Clock: hook.TimeClock(), Logger: slog.New(slog.DiscardHandler), Life: life,
-			Spawn: func(f func()) bool {
+			MaxBytes: 1 << 20, Lease: lease, Idle: 3, Rests: true, Clock: clock.Time(), Logger: slog.New(slog.DiscardHandler), Life: life,
+			TryGo: func(f func()) bool {
 				wg.Go(f)
 				return true
 			},

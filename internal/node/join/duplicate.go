@@ -58,7 +58,7 @@ func (r *Registrar) onlyOne() error {
 	answers := make(chan leadership.FoundAnswer, len(addrs))
 	asked := 0
 	for _, addr := range addrs {
-		if r.c.Life.Spawn(func() { answers <- r.tellLife(ctx, addr) }) {
+		if r.c.Life.TryGo(func() { answers <- r.tellLife(ctx, addr) }) {
 			asked++
 		}
 	}

@@ -231,7 +231,7 @@ func (r *Registrar) hear(s Seeker) map[string]Heard {
 			all[addr], own = self, append(own, addr)
 			continue
 		}
-		if !r.c.Life.Spawn(func() {
+		if !r.c.Life.TryGo(func() {
 			near, h := r.hearOne(addr, standing)
 			replies <- reply{addr, near, h}
 		}) {

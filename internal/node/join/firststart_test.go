@@ -4,13 +4,15 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/chubbygo/chubby/internal/node/leadership"
 )
 
 // Only a process that began before its cell was founded has no trial, however young the cell is.
 func TestTrialAfterFounding(t *testing.T) {
 	for cellAge, wantTrial := range map[uint64]bool{0: false, 500: false, 600: true, 2000: true} { // in milliseconds
 		synctest.Test(t, func(t *testing.T) {
-			trial := newTrial(Config{Diskless: true, AutoReplace: 30 * time.Second})
+			trial := newTrial(Config{Settings: leadership.Settings{Diskless: true, AutoReplace: 30 * time.Second}})
 			time.Sleep(500 * time.Millisecond)
 			trial.skipIfFirstStart(1e6, 1e6+cellAge)
 			if got := trial.left() > 0; got != wantTrial {

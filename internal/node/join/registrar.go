@@ -22,18 +22,16 @@ const IntervalMax = 5 * time.Second
 
 // Config is what a Registrar works by. Fields that chubby.Options has too are explained there.
 type Config struct {
-	ID, Cell          string
+	leadership.Settings
+
+	ID                string
 	Listen, Advertise string
 	Peers             map[string]string
 	Join              []string
 	JoinOnly          bool
-	Expect            int
-	Diskless          bool // with Expect: it has no disk with which it could come back
 	Nonvoter          bool
-	HeartbeatTimeout  time.Duration
 	StartInterval     time.Duration
-	AutoReplace       time.Duration
-	Patience          time.Duration // how long a diskless node waits for a majority that cannot come back
+	MajorityTimeout   time.Duration // how long a diskless node waits for a majority that cannot come back
 	Epoch             func() uint64 // that of a cell which is founded now
 
 	Life   *life.Group
@@ -135,7 +133,7 @@ func New(c Config) *Registrar {
 // Addresses once it has been given here.
 func (r *Registrar) Connect(s *storage.Store, t *transport.Transport, m *member.Node) {
 	r.disk, r.net, r.cell = s, t, part{m}
-	r.resolver = &resolver{names: r.c.Join, memory: max(r.c.Patience, toldFor), life: r.c.Life, resolve: t.Resolve}
+	r.resolver = &resolver{names: r.c.Join, memory: max(r.c.MajorityTimeout, toldFor), life: r.c.Life, resolve: t.Resolve}
 	t.Handle(wire.KindFound, r.answer)
 }
 

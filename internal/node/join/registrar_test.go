@@ -74,7 +74,7 @@ func (w *town) open(t *testing.T, c Config) *node {
 	}
 	n.Registrar = New(c)
 	n.disk, n.net, n.cell = n, n, n
-	n.resolver = &resolver{names: c.Join, memory: max(c.Patience, toldFor), life: c.Life, resolve: n.Resolve}
+	n.resolver = &resolver{names: c.Join, memory: max(c.MajorityTimeout, toldFor), life: c.Life, resolve: n.Resolve}
 	w.mu.Lock()
 	if w.nodes == nil {
 		w.nodes = make(map[string]*node)
@@ -261,7 +261,7 @@ func (n *node) ops() (ops []wire.MemberOp) {
 func TestFoundsNothingBesideUnknownNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &town{unnamed: errors.New("server misbehaving")}
-		n := w.open(t, Config{ID: "a", Join: []string{"a:1"}, Expect: 1})
+		n := w.open(t, Config{ID: "a", Join: []string{"a:1"}, Settings: leadership.Settings{Expect: 1}})
 		if err := n.Enter(); err != nil {
 			t.Fatal(err)
 		}

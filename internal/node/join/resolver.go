@@ -45,7 +45,7 @@ func (g *resolver) look(most time.Duration) {
 	asks := g.mu.asks
 	if asks == nil {
 		asks = make(chan struct{})
-		if !g.life.Spawn(g.ask) {
+		if !g.life.TryGo(g.ask) {
 			g.mu.Unlock()
 			return
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby/internal/base/life"
+	"github.com/chubbygo/chubby/internal/node/leadership"
 )
 
 // A name service that takes its time keeps nobody waiting for longer than he wants, and is asked one thing at a time. Addresses count for
@@ -72,7 +73,7 @@ func TestResolver(t *testing.T) {
 func TestRoundsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(town)
-		n := w.open(t, Config{ID: "a", Join: []string{"a:1"}, Expect: 2})
+		n := w.open(t, Config{ID: "a", Join: []string{"a:1"}, Settings: leadership.Settings{Expect: 2}})
 		if err := n.Enter(); err != nil {
 			t.Fatal(err)
 		}

@@ -55,10 +55,10 @@ func (r *Registrar) future(ledAt time.Time) error {
 	if addr := s.laterCell(hex.EncodeToString(id[:]), r.disk.Identity().Epoch, round); addr != "" {
 		return fault.Passing{Err: fmt.Errorf("%w: %s is in a cell of the same name that began later, so this one ends; start the process again, and it joins the other", fault.ErrWrongCell, addr)}
 	}
-	if all && time.Since(ledAt) > r.c.Patience && s.majorityGone(r.resolver.known(), round) {
+	if all && time.Since(ledAt) > r.c.MajorityTimeout && s.majorityGone(r.resolver.known(), round) {
 		return fmt.Errorf("%w: most members of this node's cell have ended, and kept nothing with which they could come back; start the process again: it founds a new cell with the others, or joins theirs", fault.ErrNoQuorum)
 	}
-	if time.Since(ledAt) > r.c.Patience {
+	if time.Since(ledAt) > r.c.MajorityTimeout {
 		r.setObstacle(r.silentAddresses(r.resolver.known(), round))
 	}
 	return nil

@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/chubbygo/chubby/internal/base/clock"
 	"github.com/chubbygo/chubby/internal/base/life"
 	"github.com/chubbygo/chubby/internal/hook"
 	"github.com/chubbygo/chubby/internal/node/audit"
@@ -77,7 +78,7 @@ func inCell(t *testing.T, n int, f func(t *testing.T, b *bench, lead *testNode))
 }
 
 func (b *bench) open(id raft.ServerID, list raft.Configuration) {
-	s := &testNode{bench: b, clock: &hook.JumpClock{Clock: hook.TimeClock()}, machine: state.NewMachine(state.New("local", 1))}
+	s := &testNode{bench: b, clock: &hook.JumpClock{Clock: clock.Time()}, machine: state.NewMachine(state.New("local", 1))}
 	s.room.Store(int32(wire.RoomEnough))
 	s.root.Store(s.machine.State())
 	_, s.inmem = raft.NewInmemTransport(raft.ServerAddress(id))
@@ -98,12 +99,15 @@ func (b *bench) open(id raft.ServerID, list raft.Configuration) {
 	}
 	log := slog.New(slog.DiscardHandler)
 	s.Node = &Node{
-		Group: life.New(log, func() {}), Server: id, Cell: "local", Level: 1,
-		HeartbeatTimeout: testHeartbeat, ElectionTimeout: testHeartbeat, CallTimeout: 5 * time.Second,
-		Limits: rule.Limits{Entries: 100, Children: 50, TotalBytes: 1 << 20, Sessions: 100, Waiters: 100},
-		Clock:  s.clock, Logger: log, Raft: r, Peers: s, Log: s, Marks: new(audit.Marks), ReadLease: readlease.New(s.clock),
-		AwaitFuture: func(f raft.Future) error { return f.Error() }, Root: s.root.Load, At: s.at, Led: func(time.Duration) {},
-		Room: func() wire.Room { return wire.Room(s.room.Load()) }, Refused: func() {}, Stalled: s.stalled.Load, Leaves: func(raft.ServerID) bool { return false },
+		Settings: Settings{
+			Cell: "local", Level: 1, HeartbeatTimeout: testHeartbeat, ElectionTimeout: testHeartbeat,
+			Limits: rule.Limits{Entries: 100, Children: 50, TotalBytes: 1 << 20, Sessions: 100, Waiters: 100},
+		},
+		Group: life.New(log, func() {}), Server: id, CallTimeout: 5 * time.Second, Clock: s.clock, Logger: log,
+		Raft: r, Peers: s, Log: s, Marks: new(audit.Marks), ReadLease: readlease.New(s.clock),
+		AwaitFuture: func(f raft.Future) error { return f.Error() }, Root: s.root.Load, At: s.at,
+		Led: func(time.Duration) {}, Room: func() wire.Room { return wire.Room(s.room.Load()) }, Refused: func() {},
+		Stalled: s.stalled.Load, Leaves: func(raft.ServerID) bool { return false },
 	}
 	b.nodes = append(b.nodes, s)
 	b.t.Cleanup(func() {

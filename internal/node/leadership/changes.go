@@ -212,7 +212,7 @@ type offer func(r *raft.Raft, timeout time.Duration) raft.IndexFuture
 // change lets decide look at the configuration, offers raft what it decided, and returns when that is applied here. decide
 // may decide on nothing.
 func (c *changer) change(ctx context.Context, what string, decide func(raft.Configuration) (offer, error)) error {
-	return c.changeBy(ctx, c.term.node.Offer, what, decide)
+	return c.changeBy(ctx, c.term.node.TryGoRaft, what, decide)
 }
 
 // changeBy is change with the function that starts the goroutine which waits for raft.

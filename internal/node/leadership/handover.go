@@ -54,7 +54,7 @@ func (t *Term) HandOver(ctx context.Context, to raft.ServerID, least wire.Room) 
 	}
 	resume := t.retire(bounded, target.ID)
 	ended := make(chan error, 1)
-	if !n.Spawn(func() { ended <- n.AwaitFuture(n.Raft.LeadershipTransferToServer(target.ID, target.Address)) }) {
+	if !n.TryGo(func() { ended <- n.AwaitFuture(n.Raft.LeadershipTransferToServer(target.ID, target.Address)) }) {
 		resume()
 		return transport.ErrNotLeader
 	}

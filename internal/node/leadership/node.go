@@ -7,8 +7,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/chubbygo/chubby/internal/base/clock"
 	"github.com/chubbygo/chubby/internal/base/life"
-	"github.com/chubbygo/chubby/internal/hook"
 	"github.com/chubbygo/chubby/internal/node/audit"
 	"github.com/chubbygo/chubby/internal/protocol/readlease"
 	"github.com/chubbygo/chubby/internal/protocol/rule"
@@ -19,22 +19,28 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Node is what a term needs of the node that it runs on. It is set before the first term and not changed.
-// Functions may be called concurrently.
-type Node struct {
-	*life.Group
-	Server           raft.ServerID
-	Cell             string // its name
+// Settings are the options by which a node acts when it leads the cell. They are passed on whole,
+// so a new one is added only here and in Node.leaderSettings of package chubby.
+type Settings struct {
+	Cell             string // name of the cell
 	Level            uint32 // feature level of this release
 	HeartbeatTimeout time.Duration
 	ElectionTimeout  time.Duration
-	CallTimeout      time.Duration // bounds a call to a member that is silent but not known to be gone
 	AutoReplace      time.Duration // 0 = members are not replaced by themselves
 	Diskless         bool          // members have no disks with which they could come back
 	Expect           int           // with Diskless: while fewer voters answer, no node waits for its trial
 	Limits           rule.Limits
-	Clock            hook.Clock
-	Logger           *slog.Logger
+}
+
+// Node is what a term needs of the node that it runs on. It is set before the first term and not changed.
+// Functions may be called concurrently.
+type Node struct {
+	*life.Group
+	Settings
+	Server      raft.ServerID
+	CallTimeout time.Duration // bounds a call to a member that is silent but not known to be gone
+	Clock       clock.Clock
+	Logger      *slog.Logger
 
 	Raft      *raft.Raft
 	Peers     Peers

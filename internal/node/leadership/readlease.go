@@ -72,7 +72,7 @@ func (t *Term) retire(ctx context.Context, successor raft.ServerID) (resume func
 	released := make(chan raft.ServerID, len(voters))
 	for _, id := range voters {
 		if id != n.Server {
-			n.Spawn(func() {
+			n.TryGo(func() {
 				if _, err := n.Peers.Call(ctx, id, wire.KindReadLease, payload); err == nil {
 					released <- id
 				}

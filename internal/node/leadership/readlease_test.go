@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/base/clock"
 	"github.com/chubbygo/chubby/internal/protocol/readlease"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/state/command"
@@ -32,7 +32,7 @@ func (t *Term) lease() time.Duration { return time.Duration(t.leased.Load()) - t
 
 // clockThat does something whenever somebody looks at it.
 type clockThat struct {
-	hook.Clock
+	clock.Clock
 	does func()
 }
 
@@ -51,7 +51,7 @@ func TestAnswerReadLease(t *testing.T) {
 			}
 			return answer[0]
 		}
-		tr := readlease.New(hook.TimeClock())
+		tr := readlease.New(clock.Time())
 		const yes = confirmYes | byte(wire.RoomLow)<<confirmRoom
 		for _, c := range []struct {
 			q       wire.ReadLease
@@ -81,7 +81,7 @@ func TestAnswerReadLease(t *testing.T) {
 				other = s
 			}
 		}
-		late := readlease.New(clockThat{hook.TimeClock(), func() {
+		late := readlease.New(clockThat{clock.Time(), func() {
 			q := raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte(other.Server), Addr: []byte(other.Server)}, Term: term + 5, LastLogIndex: 1 << 40, LastLogTerm: term + 5, LeadershipTransfer: true}
 			if err := other.inmem.RequestVote(lead.Server, raft.ServerAddress(lead.Server), &q, new(raft.RequestVoteResponse)); err != nil {
 				t.Error(err)

@@ -172,7 +172,7 @@ func (c *changer) promoteHeir(ctx context.Context) error {
 		return nil
 	}
 	// Offer starts nothing on a node that is being closed.
-	return c.changeBy(ctx, n.Spawn, "the vote of the heir "+transport.NodeID(heir), func(conf raft.Configuration) (offer, error) {
+	return c.changeBy(ctx, n.TryGo, "the vote of the heir "+transport.NodeID(heir), func(conf raft.Configuration) (offer, error) {
 		m, ok := FindServer(conf, heir)
 		if !ok || m.Suffrage == raft.Voter || voterStays() {
 			return nil, nil

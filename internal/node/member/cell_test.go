@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/chubbygo/chubby/internal/base/clock"
 	"github.com/chubbygo/chubby/internal/base/life"
 	"github.com/chubbygo/chubby/internal/hook"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
@@ -65,14 +66,14 @@ func connect(t *testing.T, host *memnet.Host, c Config, id string) *Node {
 	c.ID, c.Cell, c.Level, c.Logger = id, "local", level.Release, slog.New(slog.DiscardHandler)
 	c.HeartbeatTimeout, c.ElectionTimeout, c.MaxLogBytes, c.Limits = 200*time.Millisecond, 200*time.Millisecond, 64<<20, c.Limits.WithDefaults()
 	if c.Clock == nil {
-		c.Clock = hook.SystemClock()
+		c.Clock = clock.System()
 	}
 	c.RaftLogger, c.Listener = hclog.NewNullLogger(), noListener{}
 	c.LastLeader = func() raft.ServerID { return "" }
 	c.Happened, c.Jumped = func([]state.Event) {}, func(*state.State) {}
 	c.Life = life.New(c.Logger, func() {
 		n.StopProposals()
-		n.AwaitOffers(time.Second)
+		n.AwaitRaft(time.Second)
 		n.Cancel()
 		n.EndRaft(func() { _ = n.transport.Close() })
 		n.Wait()
@@ -166,7 +167,7 @@ func (*machine) Restore(io.ReadCloser) error         { return errors.New("none")
 func inOne(t *testing.T, f func(t *testing.T, n *Node, clock *hook.JumpClock)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		clock := &hook.JumpClock{Clock: hook.TimeClock()}
+		clock := &hook.JumpClock{Clock: clock.Time()}
 		f(t, found(t, Config{Clock: clock}, "n0")[0], clock)
 	})
 }

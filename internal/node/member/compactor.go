@@ -116,7 +116,7 @@ func (c *compactor) compact() error {
 	n.reloadRaft(func(c *raft.ReloadableConfig) { c.TrailingLogs = keep })
 	f := r.Snapshot()
 	done := make(chan error, 1)
-	if !n.Spawn(func() { done <- n.awaitFuture(f) }) {
+	if !n.TryGo(func() { done <- n.awaitFuture(f) }) {
 		return n.StopCause()
 	}
 	// While the snapshot is written the log may reach its limit. Only this node's own proposals wait then; what a

@@ -62,7 +62,7 @@ func (p *proposer) forwardFrame(b *batch, r route) bool {
 // forwardAlone forwards one command in a frame of its own, unless this node leads or knows no leader. Called with mu held.
 func (p *proposer) forwardAlone(x *proposal) bool {
 	r, b := p.mu.route, &batch{props: []*proposal{x}, commands: 1, bytes: int64(len(x.raw))}
-	if r.term != nil || r.server == "" || !p.node.Offer(func() { p.forward(b, r) }) {
+	if r.term != nil || r.server == "" || !p.node.TryGoRaft(func() { p.forward(b, r) }) {
 		return false
 	}
 	p.mu.commands += b.commands

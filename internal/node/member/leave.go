@@ -83,7 +83,7 @@ func (n *Node) Leave(end func()) (stays bool) {
 func (n *Node) RemoveSelf() error {
 	ctx, cancel := context.WithDeadline(n.Life(), n.leaving.since.Add(removeMost))
 	defer cancel()
-	n.Spawn(func() {
+	n.TryGo(func() {
 		defer cancel()
 		for {
 			pause := leavePause

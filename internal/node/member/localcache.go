@@ -33,7 +33,7 @@ func newLocalCache(n *Node, maxBytes int64) *localCache {
 	l := &localCache{node: n, seen: newRecentReads()}
 	l.near = nearcache.New(nearcache.Config{
 		MaxBytes: maxBytes, Lease: readlease.Lease(n.opts.HeartbeatTimeout), Idle: localIdle, Rests: true,
-		Clock: n.clock, Logger: n.log, Life: n.Life(), Spawn: n.Spawn, Find: l.find,
+		Clock: n.clock, Logger: n.log, Life: n.Life(), TryGo: n.TryGo, Find: l.find,
 	})
 	return l
 }

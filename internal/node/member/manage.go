@@ -99,7 +99,7 @@ func (n *Node) HandOver() {
 		return
 	}
 	n.StopProposals()
-	if !n.AwaitOffers(2 * n.opts.ElectionTimeout) {
+	if !n.AwaitRaft(2 * n.opts.ElectionTimeout) {
 		return
 	}
 	if err := term.HandOver(n.Life(), "", wire.RoomNone); err != nil {

@@ -12,13 +12,12 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/chubbygo/chubby/internal/base/clock"
 	"github.com/chubbygo/chubby/internal/base/life"
 	"github.com/chubbygo/chubby/internal/base/pace"
-	"github.com/chubbygo/chubby/internal/hook"
 	"github.com/chubbygo/chubby/internal/node/audit"
 	"github.com/chubbygo/chubby/internal/node/leadership"
 	"github.com/chubbygo/chubby/internal/protocol/readlease"
-	"github.com/chubbygo/chubby/internal/protocol/rule"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/protocol/witness"
 	"github.com/chubbygo/chubby/internal/state"
@@ -33,7 +32,7 @@ type Node struct {
 	*life.Group
 	opts      Config
 	log       *slog.Logger
-	clock     hook.Clock
+	clock     clock.Clock
 	server    raft.ServerID // ID + "." + incarnation
 	level     uint32        // feature level
 	store     *storage.Store
@@ -75,21 +74,16 @@ type Node struct {
 
 // Config is what a Node needs. Fields that chubby.Options has too are explained there.
 type Config struct {
-	ID, Cell         string
-	Level            uint32
-	HeartbeatTimeout time.Duration
-	ElectionTimeout  time.Duration
-	AutoReplace      time.Duration
-	Diskless         bool // it has no disk with which it could come back, as the others have none
-	Expect           int
-	Trial            func() time.Duration // what is left of this node's trial; see package join
-	MaxLogBytes      int64
-	CacheBytes       int64
-	Limits           rule.Limits
-	Free             func() (int64, error) // bytes on the disk; nil: nothing to watch
+	leadership.Settings
+
+	ID          string
+	Trial       func() time.Duration // what is left of this node's trial; see package join
+	MaxLogBytes int64
+	CacheBytes  int64
+	Free        func() (int64, error) // bytes on the disk; nil: nothing to watch
 
 	Life       *life.Group
-	Clock      hook.Clock
+	Clock      clock.Clock
 	Logger     *slog.Logger
 	RaftLogger hclog.Logger
 	Listener   Listener
@@ -250,14 +244,30 @@ func (n *Node) snapshotHasChange() bool {
 
 func (n *Node) newTermNode(r *raft.Raft) *leadership.Node {
 	return &leadership.Node{
-		Group: n.Group, Server: n.server, Cell: n.opts.Cell, Level: n.level, HeartbeatTimeout: n.opts.HeartbeatTimeout,
-		ElectionTimeout: n.opts.ElectionTimeout, CallTimeout: n.CallTimeout(), AutoReplace: n.opts.AutoReplace, Diskless: n.opts.Diskless, Limits: n.opts.Limits,
-		Clock: n.clock, Logger: n.log, Raft: r, Peers: n.transport, Log: n.proposer, Marks: &n.marks, ReadLease: n.readLease,
-		AwaitFuture: n.awaitFuture, Root: n.root.Load, At: n.at, Led: n.confirmedAsLeader, Room: n.space.left, Refused: func() { n.space.refused.Store(true) }, Stalled: n.stalled, Leaves: n.leaves,
-		Expect:   n.opts.Expect,
-		Trial:    n.opts.Trial,
-		FindHeir: n.findHeir,
-		Witness:  n.opts.Witness,
+		Group:       n.Group,
+		Settings:    n.opts.Settings,
+		Server:      n.server,
+		CallTimeout: n.CallTimeout(),
+		Clock:       n.clock,
+		Logger:      n.log,
+
+		Raft:      r,
+		Peers:     n.transport,
+		Log:       n.proposer,
+		Marks:     &n.marks,
+		ReadLease: n.readLease,
+
+		AwaitFuture: n.awaitFuture,
+		Root:        n.root.Load,
+		At:          n.at,
+		Led:         n.confirmedAsLeader,
+		Room:        n.space.left,
+		Refused:     func() { n.space.refused.Store(true) },
+		Stalled:     n.stalled,
+		Leaves:      n.leaves,
+		Trial:       n.opts.Trial,
+		FindHeir:    n.findHeir,
+		Witness:     n.opts.Witness,
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/chubbygo/chubby/fence"
 	"github.com/chubbygo/chubby/internal/base/pace"
 	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/node/leadership"
 	"github.com/chubbygo/chubby/internal/protocol/rule"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/state/command"
@@ -21,7 +22,7 @@ import (
 // full when it is tried again; the call must wait for room and then get the first answer.
 func TestOverloadIsCertain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := found(t, Config{Limits: rule.Limits{PendingCommands: 8}}, "n0")[0]
+		n := found(t, Config{Settings: leadership.Settings{Limits: rule.Limits{PendingCommands: 8}}}, "n0")[0]
 		ctx, p, c := t.Context(), n.proposer, newCaller(t, n)
 		c.set(t, "/n", []byte("0"))
 

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 
 	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/node/leadership"
 	"github.com/chubbygo/chubby/internal/protocol/rule"
 	"github.com/chubbygo/chubby/internal/state/command"
 )
@@ -13,7 +14,7 @@ import (
 // What is in flight is bounded in bytes, but for what gives something back. Who comes too late is told, and the others' calls go on.
 func TestQueueIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := found(t, Config{Limits: rule.Limits{PendingBytes: command.Max}}, "n0")[0]
+		n := found(t, Config{Settings: leadership.Settings{Limits: rule.Limits{PendingBytes: command.Max}}}, "n0")[0]
 		writer, leaver := newCaller(t, n), newCaller(t, n)
 		n.proposer.Pause(true)
 		const calls, size = 16, 256 << 10

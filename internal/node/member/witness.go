@@ -121,7 +121,7 @@ func (n *Node) formerWitnessWaits() error {
 	}
 	leader, _ := n.Leader()
 	if leader != "" && leader != n.server && n.pair.asking.CompareAndSwap(false, true) {
-		n.Spawn(func() {
+		n.TryGo(func() {
 			defer n.pair.asking.Store(false)
 			_, err := leadership.AskWitnessReport(n.Life(), n.transport, leader, n.CallTimeout()/2)
 			n.pair.olderLeader.Store(errors.Is(err, transport.ErrNoHandler))

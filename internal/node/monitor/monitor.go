@@ -17,11 +17,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/chubbygo/chubby/internal/base/clock"
 	"github.com/chubbygo/chubby/internal/base/fault"
 	"github.com/chubbygo/chubby/internal/base/meter"
 	"github.com/chubbygo/chubby/internal/base/notice"
 	"github.com/chubbygo/chubby/internal/base/pace"
-	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/node/leadership"
 	"github.com/chubbygo/chubby/internal/node/member"
 	"github.com/chubbygo/chubby/internal/protocol/witness"
 	"github.com/chubbygo/chubby/internal/transport"
@@ -29,13 +30,12 @@ import (
 
 // Config is what a Monitor needs. member.Config explains the fields.
 type Config struct {
-	HeartbeatTimeout time.Duration
-	AutoReplace      time.Duration
-	Diskless         bool
-	Clock            hook.Clock
-	Logger           *slog.Logger // from NewLogger
-	Witness          *witness.Voter
-	Missing          func() error
+	leadership.Settings
+
+	Clock   clock.Clock
+	Logger  *slog.Logger // from NewLogger
+	Witness *witness.Voter
+	Missing func() error
 }
 
 // Monitor watches one member, and remembers nothing from before its start. Its methods are safe for concurrent use.

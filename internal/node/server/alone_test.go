@@ -43,7 +43,7 @@ type alone struct {
 	}
 }
 
-func (a *alone) Spawn(f func()) bool         { return a.Group.Spawn(f) }
+func (a *alone) TryGo(f func()) bool         { return a.Group.TryGo(f) }
 func (a *alone) Life() context.Context       { return a.Group.Life() }
 func (a *alone) Halted() <-chan struct{}     { return a.Group.Halted() }
 func (a *alone) StopCause() error            { return a.Group.StopCause() }

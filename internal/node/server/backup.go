@@ -48,7 +48,7 @@ func (s *backupSource) first(ctx context.Context) (part []byte, more bool, err e
 			fault.ErrConflict, err)
 	}
 	r, w := io.Pipe()
-	if !node.Spawn(func() { _ = w.CloseWithError(epoch.Write(node.Life(), w, root)) }) {
+	if !node.TryGo(func() { _ = w.CloseWithError(epoch.Write(node.Life(), w, root)) }) {
 		return nil, false, node.StopCause()
 	}
 	// A node that stops waits for the writer, and closes the streams of its clients only afterwards.

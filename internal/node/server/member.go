@@ -31,7 +31,7 @@ type Member interface {
 	Read(ctx context.Context) (*state.State, error)
 	LocksFor(ctx context.Context, principal string, c *wire.LocksCall) (*wire.LocksAnswer, error)
 
-	Spawn(f func()) bool
+	TryGo(f func()) bool
 	Life() context.Context
 	Halted() <-chan struct{}
 	StopCause() error

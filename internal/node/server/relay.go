@@ -37,7 +37,7 @@ func (r *relay) renew(ctx context.Context, k wire.KeepAlive) ([]byte, error) {
 	first := len(r.mu.gathered) == 0
 	r.mu.gathered = append(r.mu.gathered, own)
 	r.mu.Unlock()
-	if first && !r.node.Spawn(r.send) {
+	if first && !r.node.TryGo(r.send) {
 		r.take() // nobody sends any more
 		return nil, r.node.StopCause()
 	}

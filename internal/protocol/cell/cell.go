@@ -35,8 +35,8 @@ type Cell interface {
 	// Register begins a watch, after whatever was acknowledged before the call, which is up to revision now at least.
 	Register(ctx context.Context, key watch.Key, from uint64) (w Watcher, now uint64, err error)
 
-	// Spawn runs f in a goroutine that Close waits for. It reports false, and does not run f, when it is too late for that.
-	Spawn(f func()) bool
+	// TryGo runs f in a goroutine that Close waits for. It reports false, and does not run f, when it is too late for that.
+	TryGo(f func()) bool
 	Life() context.Context   // ends when the Client's own goroutines must
 	Halted() <-chan struct{} // closed when calls must return
 	StopCause() error        // what calls return then

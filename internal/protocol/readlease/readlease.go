@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/base/clock"
 )
 
 // Max bounds read leases, whatever the heartbeat is.
@@ -25,7 +25,7 @@ func Time(lease time.Duration) time.Duration { return lease + lease/32 + time.Mi
 // that it asks of others are not sent. To raft that is a slow network. It is safe for concurrent use; the argument is in
 // argument.go.
 type Voter struct {
-	clock hook.Clock
+	clock clock.Clock
 	mu    struct {
 		sync.Mutex
 		until time.Duration // Clock.Boot
@@ -37,7 +37,7 @@ type Voter struct {
 }
 
 // New makes one that has promised nothing.
-func New(c hook.Clock) *Voter { return &Voter{clock: c} }
+func New(c clock.Clock) *Voter { return &Voter{clock: c} }
 
 // Promise begins or extends the read lease, for the leader of a term and one of its rounds. It reports false if it cannot, because a
 // vote is being decided or that leader is one of the past. Whoever asked must be told raft's term as it is after the promise: a

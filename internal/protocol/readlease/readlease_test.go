@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/base/clock"
 )
 
 // over reports how long it takes until f returns.
@@ -23,7 +23,7 @@ func over(t *testing.T, f func(context.Context) error) time.Duration {
 // A vote waits as long as was promised last, and so does a candidate.
 func TestVotesWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := New(hook.TimeClock())
+		tr := New(clock.Time())
 		if d := over(t, tr.Wait); d != 0 {
 			t.Errorf("a candidate waits %v for nothing", d)
 		}
@@ -63,7 +63,7 @@ func TestVotesWait(t *testing.T) {
 // Nothing is promised while a vote is decided, nor to a leader of the past, nor for longer than a restart waits.
 func TestNoPromise(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := New(hook.TimeClock())
+		tr := New(clock.Time())
 		decided, err := tr.Vote(t.Context())
 		if err != nil || tr.Promise(time.Millisecond, 1, 1) {
 			t.Errorf("promised while a vote was decided, %v", err)
@@ -93,7 +93,7 @@ func TestRelease(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				tr := New(hook.TimeClock())
+				tr := New(clock.Time())
 				tr.Promise(100*time.Millisecond, 5, 7)
 				time.AfterFunc(10*time.Millisecond, func() { tr.Release(c.term, c.round) })
 				want := 100 * time.Millisecond

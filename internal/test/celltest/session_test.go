@@ -15,13 +15,14 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/base/clock"
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
 // jumpClock is a clock whose readings can be set forward, as by a suspend of the machine (boot) or a process that stood
 // still while its clock went on (mono: what its timers should have done meanwhile comes late).
 type jumpClock struct {
-	hook.Clock
+	clock.Clock
 	boot, mono atomic.Int64
 }
 
@@ -31,7 +32,7 @@ func (c *jumpClock) Mono() time.Duration { return c.Clock.Mono() + time.Duration
 // inJumpBubble runs f on a cell of one with such a clock.
 func inJumpBubble(t *testing.T, f func(t *testing.T, n *chubby.Node, clock *jumpClock)) {
 	synctest.Test(t, func(t *testing.T) {
-		clock := &jumpClock{Clock: hook.TimeClock()}
+		clock := &jumpClock{Clock: clock.Time()}
 		n, err := chubby.Open(chubby.Options{Hooks: &hook.Hooks{Clock: clock}})
 		if err != nil {
 			t.Fatal(err)

@@ -1,7 +1,7 @@
 // Command mutants plants the bugs of the lists in this folder into the source, one at a time, and reports which
 // of them the tests named there find. Run it at the module's root:
 //
-//	go run ./internal/test/mutants [-run regexp] [-v]
+//	go run ./internal/test/mutants [-run regexp] [-in regexp] [-compile] [-v]
 //
 // The source is not touched: the go command compiles the changed files through an overlay. A mutant that is not found,
 // that does not compile, or whose text is not in its file exactly once, makes the command fail.
@@ -19,6 +19,7 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 )
@@ -37,11 +38,17 @@ type mutant struct {
 
 func main() {
 	run := flag.String("run", ".", "regular expression of the mutants to plant")
+	in := flag.String("in", ".", "regular expression of the files whose mutants are planted")
+	compile := flag.Bool("compile", false, "only check that the mutants compile")
 	verbose := flag.Bool("v", false, "print what the tests say")
 	flag.Parse()
-	wanted, err := regexp.Compile(*run)
-	if err == nil {
-		err = plantAll(wanted, *verbose)
+	chosen, err := chooseMutants(*run, *in)
+	switch {
+	case err != nil:
+	case *compile:
+		err = compileAll(chosen)
+	default:
+		err = plantAll(chosen, *verbose)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "mutants:", err)
@@ -49,24 +56,39 @@ func main() {
 	}
 }
 
-// plantAll plants the mutants whose names match.
-func plantAll(wanted *regexp.Regexp, verbose bool) error {
+// chooseMutants returns the mutants whose names and files match the two regular expressions.
+func chooseMutants(names, files string) ([]mutant, error) {
+	name, err := regexp.Compile(names)
+	if err != nil {
+		return nil, err
+	}
+	file, err := regexp.Compile(files)
+	if err != nil {
+		return nil, err
+	}
 	all, err := readLists()
 	if err != nil {
-		return err
+		return nil, err
 	}
+	chosen := slices.DeleteFunc(all, func(m mutant) bool {
+		return !name.MatchString(m.name) || !file.MatchString(filepath.ToSlash(m.file))
+	})
+	if len(chosen) == 0 {
+		return nil, errors.New("no mutant has such a name and file")
+	}
+	return chosen, nil
+}
+
+// plantAll plants the mutants one after the other.
+func plantAll(all []mutant, verbose bool) error {
 	dir, err := os.MkdirTemp("", "mutants")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	planted, alive, broken := 0, 0, 0
+	alive, broken := 0, 0
 	sound := make(map[[2]string]bool)
 	for _, m := range all {
-		if !wanted.MatchString(m.name) {
-			continue
-		}
-		planted++
 		// A test that fails anyway finds nothing.
 		if key := [2]string{m.pkg, m.test}; !sound[key] {
 			if out, err := test(m, ""); err != nil {
@@ -92,11 +114,8 @@ func plantAll(wanted *regexp.Regexp, verbose bool) error {
 			fmt.Println(out)
 		}
 	}
-	switch {
-	case planted == 0:
-		return errors.New("no mutant has such a name")
-	case alive+broken > 0:
-		return fmt.Errorf("of %d mutants %d survive and %d cannot be planted or judged", planted, alive, broken)
+	if alive+broken > 0 {
+		return fmt.Errorf("of %d mutants %d survive and %d cannot be planted or judged", len(all), alive, broken)
 	}
 	return nil
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/base/clock"
 	"github.com/chubbygo/chubby/internal/hook"
 	"github.com/chubbygo/chubby/internal/test/memnet"
 	"github.com/chubbygo/chubby/internal/test/robust/oracle"
@@ -127,7 +128,7 @@ func (t *trap) spring(d *hook.Disk) {
 
 // jumpingClock is a clock that is ahead of another.
 type jumpingClock struct {
-	hook.Clock
+	clock.Clock
 	ahead *atomic.Int64
 }
 

@@ -1,4 +1,4 @@
-package hook
+package clock
 
 import (
 	"sync/atomic"
@@ -10,14 +10,14 @@ import (
 func systemClock() Clock {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_REALTIME, &ts); err != nil {
-		return TimeClock()
+		return Time()
 	}
 	// A bubble's time starts in the year 2000. Ours and the kernel's agree to within microseconds otherwise.
 	if d := time.Since(time.Unix(ts.Unix())); d < -time.Hour || d > time.Hour {
-		return TimeClock()
+		return Time()
 	}
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
-		return TimeClock()
+		return Time()
 	}
 	return newBootClock(readBoot)
 }

@@ -1,8 +1,8 @@
-package hook
+package clock
 
 import "golang.org/x/sys/unix"
 
-func machineBoot() string {
+func bootID() string {
 	id, err := unix.Sysctl("kern.bootsessionuuid")
 	if err != nil {
 		return ""

@@ -1,11 +1,11 @@
-package hook
+package clock
 
 import (
 	"os"
 	"strings"
 )
 
-func machineBoot() string {
+func bootID() string {
 	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
 		return ""

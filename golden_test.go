@@ -8,6 +8,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"reflect"
@@ -400,3 +401,6 @@ func (f fields) look(v reflect.Value) {
 		}
 	}
 }
+
+// Golden lets tests make golden files that are missing.
+var Golden = flag.Bool("golden", false, "make the files of testdata/golden that are missing; what is there stays")

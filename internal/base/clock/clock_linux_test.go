@@ -1,4 +1,4 @@
-package hook
+package clock
 
 import (
 	"testing"
@@ -32,7 +32,7 @@ func TestBootClockSeesSleep(t *testing.T) {
 }
 
 func BenchmarkBoot(b *testing.B) {
-	c := SystemClock()
+	c := System()
 	for b.Loop() {
 		c.Boot()
 	}

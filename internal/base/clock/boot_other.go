@@ -1,0 +1,5 @@
+//go:build !linux && !darwin
+
+package clock
+
+func bootID() string { return "" }

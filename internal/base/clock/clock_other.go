@@ -1,0 +1,5 @@
+//go:build !linux
+
+package clock
+
+func systemClock() Clock { return Time() }

@@ -1,5 +1,0 @@
-//go:build !linux && !darwin
-
-package hook
-
-func machineBoot() string { return "" }

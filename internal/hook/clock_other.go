@@ -1,5 +1,0 @@
-//go:build !linux
-
-package hook
-
-func systemClock() Clock { return TimeClock() }

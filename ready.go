@@ -1,0 +1,80 @@
+package chubby
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/base/pace"
+	"github.com/chubbygo/chubby/internal/node/join"
+	"github.com/chubbygo/chubby/internal/protocol/rule"
+)
+
+// WaitReady waits until a cell leader is known, and until this node has everything that was acknowledged before the
+// call. If the node joins the cell and wants a vote, it must have the vote too. So when WaitReady has returned nil,
+// you may replace the next machine.
+//
+// A node with Expect and without Dir may have to pass a trial first, which takes up to 10 s; see [Options.Expect]. If
+// the deadline of ctx or Options.StartAttempts leaves no time for that, the trial ends early. So allow 15 s or more.
+//
+// In a cell of two nodes with Options.Witness, it also waits until the witness would let this node go on alone. It
+// does not wait for a store that fails the cell leader too: the cell needs both nodes then, and Status.Tolerated is 0.
+//
+// It gives up when ctx ends, or after Options.StartAttempts tries. By default there is no limit on the tries, so use
+// a context that ends. The error says what the node waits for, or why the cell refuses it. It is ErrNoLeader,
+// ErrNoQuorum, ErrWrongCell if the disk was wiped or belongs to another cell, ErrClosed, the fault that stopped the
+// node, or the error of ctx.
+func (n *Node) WaitReady(ctx context.Context) error {
+	if ctx == nil {
+		return &Error{Op: "wait ready", Path: n.opts.ID, Err: rule.ErrNilContext}
+	}
+	began, try := time.Now(), n.opts.StartInterval
+	deadline := n.readyDeadline(ctx)
+	for attempt := 1; ; attempt++ {
+		bounded, cancel := ctx, context.CancelFunc(func() {})
+		if n.opts.StartAttempts > 0 {
+			bounded, cancel = context.WithTimeout(ctx, pace.Jitter(try))
+		}
+		err := n.member.Ready(bounded)
+		for err == nil && n.registrar.WantsVote() {
+			if !deadline.IsZero() {
+				n.registrar.HurryVote(began, deadline)
+			}
+			if ended := n.life.Pause(bounded, n.opts.HeartbeatTimeout/2); ended != nil {
+				err = fmt.Errorf("%w: %w", errNoVoteYet, ended)
+			}
+		}
+		if err == nil {
+			err = n.member.AwaitWitness(bounded)
+		}
+		cancel()
+		switch {
+		case err == nil:
+			return nil
+		case n.life.Stopped():
+			return &Error{Op: "wait ready", Path: n.opts.ID, Err: n.life.StopCause()}
+		case ctx.Err() != nil, attempt == n.opts.StartAttempts:
+			return &Error{Op: "wait ready", Path: n.opts.ID, Err: errors.Join(err, n.registrar.Obstacle())}
+		}
+		try = min(2*try, join.IntervalMax)
+	}
+}
+
+// readyDeadline gives the earliest time at which a WaitReady that begins now may give up. It is zero if that is far away, or never.
+func (n *Node) readyDeadline(ctx context.Context) time.Time {
+	deadline, _ := ctx.Deadline()
+	const manyAttempts = 100 // these outlast every trial
+	if n.opts.StartAttempts == 0 || n.opts.StartAttempts > manyAttempts {
+		return deadline
+	}
+	end, try := time.Now(), n.opts.StartInterval
+	for range n.opts.StartAttempts {
+		end = end.Add(try * 3 / 4) // the least that pace.Jitter gives
+		try = min(2*try, join.IntervalMax)
+	}
+	if deadline.IsZero() || end.Before(deadline) {
+		return end
+	}
+	return deadline
+}
