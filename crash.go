@@ -12,7 +12,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport/lifeline"
 )
 
-// CrashStatus says whether a crash of a process frees its locks at once; see [Options.ReleaseOnCrash].
+// CrashStatus says whether a crash of a process frees its locks at once; see
+// [Options.ReleaseOnCrash].
 type CrashStatus struct {
 	Set       bool     // the process has ReleaseOnCrash
 	Covered   bool     // if it crashed now, its sessions would not wait for their leases
@@ -20,14 +21,15 @@ type CrashStatus struct {
 	Trouble   string   // why it is not covered, such as "to b, c: a proxy or NAT is in between"; "" if it is, or not Set
 }
 
-// CrashStatus tells whether a crash of this process would end the Client's sessions at once. The call
-// is cheap and waits for nothing. A process is covered a few round trips after it has reached the cell.
+// CrashStatus tells whether a crash of this process would end the Client's sessions at once. The
+// call is cheap and waits for nothing. A process is covered a few round trips after it has reached
+// the cell.
 //
 // The only voter of a cell is covered without lifelines: its cell stops with it.
 func (c *Client) CrashStatus() CrashStatus { return c.onCrash.status(c.stopped()) }
 
-// crashRelease is what a Client with ReleaseOnCrash has. For other Clients it is nil, and its methods
-// do nothing.
+// crashRelease is what a Client with ReleaseOnCrash has. For other Clients it is nil, and its
+// methods do nothing.
 type crashRelease struct {
 	holder *lifeline.Holder
 	member *member.Node // nil for a dialled Client
@@ -77,8 +79,8 @@ func (n *Node) startCrashRelease() {
 	})
 }
 
-// prepareOpening comes before the command that opens a session. So a program that was restarted does
-// not find its own earlier locks in the way, even with TryLock.
+// prepareOpening comes before the command that opens a session. So a program that was restarted
+// does not find its own earlier locks in the way, even with TryLock.
 func (r *crashRelease) prepareOpening(ctx context.Context, opening *command.Command) error {
 	if r == nil || r.member == nil {
 		return nil

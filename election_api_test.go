@@ -34,7 +34,8 @@ func (e *electionLines) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// The log and the gauge follow a leadership through a cut, its rescue and its end. A lock is in neither.
+// The log and the gauge follow a leadership through a cut, its rescue and its end. A lock is in
+// neither.
 func TestLeadershipIsLoggedAndCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()

@@ -16,7 +16,8 @@ func (l *Lock) logLeadership() {
 // logLeadershipEnd logs that this process leads no more, if l is a leadership.
 func (l *Lock) logLeadershipEnd(cause string) {
 	if l.election {
-		l.session.client.logElection("no longer leading", "path", l.path, "sequencer", l.Sequencer().String(), "cause", cause)
+		l.session.client.logElection("no longer leading",
+			"path", l.path, "sequencer", l.Sequencer().String(), "cause", cause)
 	}
 }
 
@@ -31,8 +32,8 @@ func (c *Client) logElection(message string, attrs ...any) {
 	log.Info(message, attrs...)
 }
 
-// leaderships returns the session's locks that campaigns have won. The caller holds mu.
-func (s *Session) leaderships() []*Lock {
+// heldLeaderships returns the session's locks that campaigns have won. The caller holds s.mu.
+func (s *Session) heldLeaderships() []*Lock {
 	var led []*Lock
 	for _, l := range s.mu.locks {
 		if l.election {
@@ -49,7 +50,7 @@ func (c *Client) countLeaderships() int {
 	for _, s := range c.all() {
 		s.mu.Lock()
 		if s.mu.state == SessionActive && now < s.mu.validUntil {
-			count += len(s.leaderships())
+			count += len(s.heldLeaderships())
 		}
 		s.mu.Unlock()
 	}

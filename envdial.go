@@ -14,7 +14,8 @@ import (
 // Options have too comes from the same variable, and the Logger is always set.
 //
 // Addrs come from CHUBBY_ADDRS, or else from CHUBBY_PEERS or CHUBBY_JOIN, so a client can have the
-// environment of the members. One of the three must be set. MaxRetries comes from CHUBBY_MAX_RETRIES.
+// environment of the members. One of the three must be set. MaxRetries comes from
+// CHUBBY_MAX_RETRIES.
 func LoadDialEnv() (DialOptions, error) {
 	o, err := loadDialEnv(os.Environ())
 	if err != nil {
@@ -57,7 +58,8 @@ func loadDialEnv(env []string) (DialOptions, error) {
 	case len(node.Join) > 0:
 		o.Addrs = node.Join
 	default:
-		return DialOptions{}, fmt.Errorf("%w: CHUBBY_ADDRS is not set; name the members, as in web-0:8900,web-1:8900", ErrBadOptions)
+		return DialOptions{}, fmt.Errorf("%w: CHUBBY_ADDRS is not set; name the members, as in web-0:8900,web-1:8900",
+			ErrBadOptions)
 	}
 	return o, nil
 }

@@ -11,18 +11,20 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// PastEvent is something that happened in the last hour. Fields that do not belong to its Kind are zero. Names that are too long
-// have an ellipsis in their middle.
+// PastEvent is something that happened in the last hour. Fields that do not belong to its Kind are
+// zero. Names that are too long have an ellipsis in their middle.
 type PastEvent struct {
 	Kind   PastKind
-	Time   time.Time     // when it happened, or began
-	Who    string        // the node or session that it is about
-	Before string        `json:",omitempty"` // who led before
-	Path   string        `json:",omitempty"` // the lock that it is about
-	Locks  int           `json:",omitempty"` // of PastExpired and PastCrashed: how many locks the session held
-	Lasted time.Duration `json:",omitempty"` // of PastLeader: for how long nobody had led the cell; of PastNoLeader and PastSilent: for how long it was so
+	Time   time.Time // when it happened, or began
+	Who    string    // the node or session that it is about
+	Before string    `json:",omitempty"` // who led before
+	Path   string    `json:",omitempty"` // the lock that it is about
+	Locks  int       `json:",omitempty"` // of PastExpired and PastCrashed: how many locks the session held
+	// Lasted is, for PastLeader, how long nobody had led the cell. For PastNoLeader and PastSilent
+	// it is how long the condition lasted.
+	Lasted time.Duration `json:",omitempty"`
 	Open   bool          `json:",omitempty"` // it is still so
-	More   int           `json:",omitempty"` // how many events of this Kind are left out that happened in the same minute
+	More   int           `json:",omitempty"` // events of this Kind in the same minute that are left out
 }
 
 // PastKind is what happened.
@@ -34,19 +36,22 @@ const (
 	PastNoLeader PastKind = "no leader" // nobody led the cell
 	PastSilent   PastKind = "silent"    // the member Who did not answer the cell leader
 	PastElected  PastKind = "elected"   // Who won the election at Path
-	PastExpired  PastKind = "expired"   // the session Who ended because its lease ran out; Path is one of the locks that it held
-	PastCrashed  PastKind = "crashed"   // as PastExpired, but the session ended with its process; see Options.ReleaseOnCrash
+	PastExpired  PastKind = "expired"   // the lease of the session Who ran out; Path is one of its locks
+	PastCrashed  PastKind = "crashed"   // as PastExpired, but by Options.ReleaseOnCrash
 )
 
-// Minute tells how many writes the cell leader brought into the log in one minute, and how long they took there.
+// Minute tells how many writes the cell leader brought into the log in one minute, and how long
+// they took there.
 type Minute struct {
-	Time        time.Time     // its begin
-	Lasted      time.Duration // a minute, or less if it has only begun
-	Writes      int
-	Median, P99 time.Duration // about; half of the Writes took at most Median, and 99 of 100 at most P99; 0 if there were none
+	Time   time.Time     // its begin
+	Lasted time.Duration // a minute, or less if it has only begun
+	Writes int
+	// About half of the Writes took at most Median, and 99 of 100 at most P99. Both are 0 if there
+	// were no writes.
+	Median, P99 time.Duration
 }
 
-func pastOf(h *monitor.History) (past []PastEvent) {
+func lastHourEvents(h *monitor.History) (past []PastEvent) {
 	kinds := [...]PastKind{
 		monitor.Led:        PastLeader,
 		monitor.Leaderless: PastNoLeader,
@@ -56,22 +61,40 @@ func pastOf(h *monitor.History) (past []PastEvent) {
 		monitor.Crashed:    PastCrashed,
 	}
 	for _, e := range h.LastHour() {
-		past = append(past, PastEvent{kinds[e.Kind], e.At, e.Who, e.Before, e.Path, int(e.Locks), e.Lasted, e.Open, int(e.More)})
+		past = append(past, PastEvent{
+			Kind:   kinds[e.Kind],
+			Time:   e.At,
+			Who:    e.Who,
+			Before: e.Before,
+			Path:   e.Path,
+			Locks:  int(e.Locks),
+			Lasted: e.Lasted,
+			Open:   e.Open,
+			More:   int(e.More),
+		})
 	}
 	return past
 }
 
 // Overview is who holds what in a cell, as one node knows it. It has at most 100 locks.
 //
-// Once there are access control lists, it names only locks that everybody may read, which is what a list with the line "*" says.
-// Past has only events at paths that everybody could read when they happened, and ever since.
+// Once there are access control lists, it names only locks that everybody may read, which is what a
+// list with the line "*" says. Past has only events at paths that everybody could read when they
+// happened, and ever since.
 type Overview struct {
-	ID   string    // of the node
-	Time time.Time // when it was so: an earlier time if the node is cut off from the cell; zero if it has not caught up yet
+	ID string // of the node
+	// Time is when the cell was in this state. It is earlier than now if the node is cut off from
+	// the cell, and zero if the node has not caught up yet.
+	Time time.Time
 
-	Locks                   []HeldLock  // first those that somebody waits for, the longest wait first; then elections, and the others, by path
-	Waited, Elections, Held int         // how many there are of each of the three, with those that are left out
-	Past                    []PastEvent // elections and expired sessions of the last hour, as far as the node saw; the oldest first
+	// Locks begins with the locks that somebody waits for, the longest wait first. Then come
+	// elections, and then the other locks, by path.
+	Locks []HeldLock
+	// Waited, Elections and Held count these three groups, with the locks that are left out.
+	Waited, Elections, Held int
+	// Past has the elections and expired sessions that the node saw in the last hour, the oldest
+	// first.
+	Past []PastEvent
 }
 
 // HeldLock is a lock that somebody holds or waits for.
@@ -79,26 +102,29 @@ type HeldLock struct {
 	LockInfo // Holders has the first three, and Ahead is not known
 
 	More     int  // holders that are left out
-	Election bool // who holds it leads, and whoever waits stands by: the file at Path was written by the winner
+	Election bool // the holder leads and has written the file at Path; the waiters are candidates
 
-	// Longest is for how long the first of the Waiters has waited; see LockHolder.Held for Longest and AtLeast.
+	// Longest is for how long the first of the Waiters has waited; see LockHolder.Held for Longest
+	// and AtLeast.
 	Longest time.Duration
 	AtLeast bool
 }
 
-// searchMost is longer than any name, in bytes: what people search for is kept for a moment.
-const searchMost = 4096
+// maxSearchBytes limits a search text, in bytes, because the node caches it. It is longer than any
+// name.
+const maxSearchBytes = 4096
 
-// Overview tells who holds what, and what happened to elections and sessions, from the memory of this node. search chooses locks
-// whose path or holder has these words in it; "" means all.
+// Overview tells who holds what, and what happened to elections and sessions, from the memory of
+// this node. search chooses locks whose path or holder has these words in it; "" means all.
 //
-// However often it is called, it costs the node a small part of one processor. So it may wait, and with very many locks what it
-// tells is some seconds old. It returns ErrOverloaded if ctx ends meanwhile.
+// However often it is called, it costs the node a small part of one processor. So it may wait, and
+// with very many locks what it tells is some seconds old. It returns ErrOverloaded if ctx ends
+// meanwhile.
 func (n *Node) Overview(ctx context.Context, search string) (Overview, error) {
 	if ctx == nil {
 		return Overview{}, &Error{Op: "overview", Err: rule.ErrNilContext}
 	}
-	s, err := n.monitor.Survey(ctx, search[:min(len(search), searchMost)])
+	s, err := n.monitor.Survey(ctx, search[:min(len(search), maxSearchBytes)])
 	if err != nil {
 		return Overview{}, callError(ctx, "overview", "", err)
 	}
@@ -106,32 +132,41 @@ func (n *Node) Overview(ctx context.Context, search string) (Overview, error) {
 	epoch := n.Status().Epoch
 	for i := range s.Locks {
 		l := &s.Locks[i]
-		at := wire.LockAt{Path: l.Path, State: wire.LockState{Mode: l.Mode, Generation: l.Generation, Waiters: l.Waiters, Delayed: l.Delayed}}
+		state := wire.LockState{Mode: l.Mode, Generation: l.Generation, Waiters: l.Waiters, Delayed: l.Delayed}
+		at := wire.LockAt{Path: l.Path, State: state}
 		for _, h := range l.Holders {
-			at.State.Holders = append(at.State.Holders, wire.LockHolder{Session: h.Session, Name: h.Name, Since: h.Since})
+			holder := wire.LockHolder{Session: h.Session, Name: h.Name, Since: h.Since}
+			at.State.Holders = append(at.State.Holders, holder)
 			at.Held = append(at.Held, s.Since(h.Since))
 		}
 		var longest wire.HeldTime
 		if l.First > 0 {
 			longest = s.Since(l.First)
 		}
-		o.Locks = append(o.Locks, HeldLock{lockInfoOf(&at, epoch), l.All - len(l.Holders), l.Election, longest.Time, longest.AtLeast})
+		o.Locks = append(o.Locks, HeldLock{
+			LockInfo: lockInfoOf(&at, epoch),
+			More:     l.All - len(l.Holders),
+			Election: l.Election,
+			Longest:  longest.Time,
+			AtLeast:  longest.AtLeast,
+		})
 	}
 	n.monitor.LockHistory.HideUnreadable(n.member.Root())
-	o.Past = pastOf(&n.monitor.LockHistory)
+	o.Past = lastHourEvents(&n.monitor.LockHistory)
 	return o, nil
 }
 
-// overviewCall asks another node for its Overview. A node of an older release gives its Status.
-type overviewCall struct{ Search string }
+// overviewRequest asks another node for its Overview. A node of an older release answers with its
+// Status instead.
+type overviewRequest struct{ Search string }
 
 type overviewAnswer struct {
 	ID, Cell string
 	Overview *Overview
 }
 
-func (n *Node) tellOverview(ctx context.Context, question []byte) ([]byte, error) {
-	var q overviewCall
+func (n *Node) answerOverview(ctx context.Context, question []byte) ([]byte, error) {
+	var q overviewRequest
 	if err := json.Unmarshal(question, &q); err != nil {
 		return nil, fmt.Errorf("%w: %w", wire.ErrMessage, err)
 	}
@@ -140,25 +175,27 @@ func (n *Node) tellOverview(ctx context.Context, question []byte) ([]byte, error
 		return nil, err
 	}
 	for {
-		b, err := plainJSON(overviewAnswer{n.opts.ID, n.opts.Cell, &o})
+		b, err := marshalUnescapedJSON(overviewAnswer{n.opts.ID, n.opts.Cell, &o})
 		if err != nil || len(b) <= wire.MaxFoundPayload-1024 || len(o.Locks)+len(o.Past) == 0 {
 			return b, err
 		}
-		o.Locks, o.Past = o.Locks[:len(o.Locks)*3/4], o.Past[(len(o.Past)+3)/4:] // paths may be long
+		// Long paths have made the answer too large. Drop the last locks and the oldest events.
+		o.Locks, o.Past = o.Locks[:len(o.Locks)*3/4], o.Past[(len(o.Past)+3)/4:]
 	}
 }
 
-// ProbeOverview asks the nodes at o.Addrs as [Probe] does, and returns the [Overview] of the one that knows the latest. See
-// [Node.Overview] for search.
+// ProbeOverview asks the nodes at o.Addrs as [Probe] does, and returns the [Overview] of the one
+// that knows the latest. See [Node.Overview] for search.
 //
-// If no node answers, it returns the error of the first address. That is ErrConflict if the node there has an older release.
+// If no node answers, it returns the error of the first address. That is ErrConflict if the node
+// there has an older release.
 func ProbeOverview(ctx context.Context, o DialOptions, search string) (Overview, error) {
-	question, err := json.Marshal(overviewCall{search})
+	question, err := json.Marshal(overviewRequest{search})
 	if err != nil {
 		return Overview{}, callError(ctx, "probe", "", err)
 	}
 	o = o.withDefaults()
-	list, err := probe(ctx, o, question)
+	list, err := probeAddresses(ctx, o, question)
 	if err != nil {
 		return Overview{}, callError(ctx, "probe", "", err)
 	}
@@ -174,7 +211,8 @@ func ProbeOverview(ctx context.Context, o DialOptions, search string) (Overview,
 		case err == nil && a.Cell != o.Cell:
 			err = fmt.Errorf("%w: node %q there is of cell %q, not %q", ErrWrongCell, a.ID, a.Cell, o.Cell)
 		case err == nil && a.Overview == nil:
-			err = fmt.Errorf("%w: node %q has an older release, which does not tell who holds what; upgrade it", ErrConflict, a.ID)
+			err = fmt.Errorf("%w: node %q has an older release, which does not tell who holds what; upgrade it",
+				ErrConflict, a.ID)
 		case err == nil && (newest == nil || a.Overview.Time.After(newest.Time)):
 			newest = a.Overview
 		}

@@ -11,20 +11,22 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/rule"
 )
 
-// WaitReady waits until a cell leader is known, and until this node has everything that was acknowledged before the
-// call. If the node joins the cell and wants a vote, it must have the vote too. So when WaitReady has returned nil,
-// you may replace the next machine.
+// WaitReady waits until a cell leader is known, and until this node has everything that was
+// acknowledged before the call. If the node joins the cell and wants a vote, it must have the vote
+// too. So when WaitReady has returned nil, you may replace the next machine.
 //
-// A node with Expect and without Dir may have to pass a trial first, which takes up to 10 s; see [Options.Expect]. If
-// the deadline of ctx or Options.StartAttempts leaves no time for that, the trial ends early. So allow 15 s or more.
+// A node with Expect and without Dir may have to pass a trial first, which takes up to 10 s; see
+// [Options.Expect]. If the deadline of ctx or Options.StartAttempts leaves no time for that, the
+// trial ends early. So allow 15 s or more.
 //
-// In a cell of two nodes with Options.Witness, it also waits until the witness would let this node go on alone. It
-// does not wait for a store that fails the cell leader too: the cell needs both nodes then, and Status.Tolerated is 0.
+// In a cell of two nodes with Options.Witness, it also waits until the witness would let this node
+// go on alone. It does not wait for a store that fails the cell leader too: the cell needs both
+// nodes then, and Status.Tolerated is 0.
 //
-// It gives up when ctx ends, or after Options.StartAttempts tries. By default there is no limit on the tries, so use
-// a context that ends. The error says what the node waits for, or why the cell refuses it. It is ErrNoLeader,
-// ErrNoQuorum, ErrWrongCell if the disk was wiped or belongs to another cell, ErrClosed, the fault that stopped the
-// node, or the error of ctx.
+// It gives up when ctx ends, or after Options.StartAttempts tries. By default there is no limit on
+// the tries, so use a context that ends. The error says what the node waits for, or why the cell
+// refuses it. It is ErrNoLeader, ErrNoQuorum, ErrWrongCell if the disk was wiped or belongs to
+// another cell, ErrClosed, the fault that stopped the node, or the error of ctx.
 func (n *Node) WaitReady(ctx context.Context) error {
 	if ctx == nil {
 		return &Error{Op: "wait ready", Path: n.opts.ID, Err: rule.ErrNilContext}
@@ -61,16 +63,17 @@ func (n *Node) WaitReady(ctx context.Context) error {
 	}
 }
 
-// readyDeadline gives the earliest time at which a WaitReady that begins now may give up. It is zero if that is far away, or never.
+// readyDeadline returns the earliest time at which a WaitReady that begins now may give up. It
+// returns zero if that time is far away, or if WaitReady never gives up.
 func (n *Node) readyDeadline(ctx context.Context) time.Time {
 	deadline, _ := ctx.Deadline()
-	const manyAttempts = 100 // these outlast every trial
+	const manyAttempts = 100 // so many attempts take longer than any trial of a new node
 	if n.opts.StartAttempts == 0 || n.opts.StartAttempts > manyAttempts {
 		return deadline
 	}
 	end, try := time.Now(), n.opts.StartInterval
 	for range n.opts.StartAttempts {
-		end = end.Add(try * 3 / 4) // the least that pace.Jitter gives
+		end = end.Add(try * 3 / 4) // the shortest time that pace.Jitter returns
 		try = min(2*try, join.IntervalMax)
 	}
 	if deadline.IsZero() || end.Before(deadline) {

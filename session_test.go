@@ -42,7 +42,7 @@ func TestLeaseCountsFromSending(t *testing.T) {
 		synctest.Wait() // the keeper has looked at the clock
 		asked := clock.Boot()
 		clock.JumpAfterReading(2 * time.Second)
-		if !n.keepAlive([]*Session{s}, nil, time.Second) {
+		if !n.sendKeepAlive([]*Session{s}, nil, time.Second) {
 			t.Fatal("no answer")
 		}
 		if got := clock.Boot() - asked; got < 2*time.Second {
@@ -143,13 +143,13 @@ func TestSessionContextAfterAPause(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2 * keeperLinger)
+		time.Sleep(2 * lockCheckLinger)
 		alive := s.Context()
 		synctest.Wait() // the keeper sleeps
 		clock.Jump(s.lease)
 		select {
 		case <-alive.Done():
-		case <-time.After(2 * keeperTick):
+		case <-time.After(2 * lockCheckInterval):
 			t.Fatal("the context has outlived the lease")
 		}
 		for state := range s.States(t.Context()) {

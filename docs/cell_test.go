@@ -20,13 +20,14 @@ import (
 
 const (
 	cellName = "orders"
-	patience = 2 * time.Minute // for what takes some seconds on a machine with nothing else to do
+	timeout  = 2 * time.Minute // for what takes some seconds on a machine with nothing else to do
 
 	// heartbeat is long, since each change of leader on a busy machine makes leases begin anew.
 	heartbeat = 500 * time.Millisecond
 )
 
-// cell is one of processes, as the pages have it: web-0, web-1 and web-2 found it, and web-3 may join.
+// cell is one of processes, as the pages have it: web-0, web-1 and web-2 found it, and web-3 may
+// join.
 type cell struct {
 	bin    string // directory with the command
 	home   string // of the nodes
@@ -61,7 +62,8 @@ func newCell(t *testing.T) *cell {
 	return c
 }
 
-// freePort finds one that systems do not give to who asks for any, so that it is still free when a node comes back to it.
+// freePort finds one that systems do not give to who asks for any, so that it is still free when a
+// node comes back to it.
 func freePort(t *testing.T, taken []int) int {
 	t.Helper()
 	for range 1000 {
@@ -124,7 +126,7 @@ func (c *cell) end(t *testing.T, id string, signal os.Signal) {
 	if err := cmd.Process.Signal(signal); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		t.Error(err)
 	}
-	late := time.AfterFunc(patience, func() { _ = cmd.Process.Kill() })
+	late := time.AfterFunc(timeout, func() { _ = cmd.Process.Kill() })
 	err := cmd.Wait()
 	if !late.Stop() {
 		t.Errorf("%s did not end after %v", id, signal)
@@ -165,13 +167,13 @@ func (c *cell) prepare(t *testing.T, what string) {
 // await waits until chubby status says something.
 func (c *cell) await(t *testing.T, text string) {
 	t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
+	for end := time.Now().Add(timeout); ; time.Sleep(50 * time.Millisecond) {
 		out, _ := c.sh(t, "chubby status") // whose code is 1 until then
 		if strings.Contains(out, text) {
 			return
 		}
 		if time.Now().After(end) {
-			c.fatalf(t, "no %q after %v:\n%s", text, patience, out)
+			c.fatalf(t, "no %q after %v:\n%s", text, timeout, out)
 		}
 	}
 }

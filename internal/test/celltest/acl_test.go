@@ -10,9 +10,11 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// Goal: with ACLs nobody does what the lists do not grant. Method: a node that may everything sets a tree up, turns the
-// lists on in one Txn, and another node, then a dialled Client, tries each call.
+// Goal: with ACLs nobody does what the lists do not grant. Method: a node that may everything sets
+// a tree up, turns the lists on in one Txn, and another node, then a dialled Client, tries each
+// call.
 func TestACLs(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx := within(t, 10*time.Minute)
 		admin, user := cell.Node(0), cell.Node(1)
@@ -171,7 +173,8 @@ func TestACLs(t *testing.T) {
 		if _, err := early.SetContents(ctx, nil); err != nil {
 			t.Error(err)
 		}
-		// Locked out: while the root's list is gone a node may set its names, and then those of all.
+		// Locked out: while the root's list is gone a node may set its names, and then those of
+		// all.
 		if err := admin.Delete(ctx, "/acl/admins"); err != nil {
 			t.Fatal(err)
 		}
@@ -188,8 +191,10 @@ func TestACLs(t *testing.T) {
 	})
 }
 
-// What somebody might not read stays unknown to them when it has been deleted, and its names with it.
+// What somebody might not read stays unknown to them when it has been deleted, and its names with
+// it.
 func TestWatchDeletedSecret(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 2, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx := within(t, time.Minute)
 		admin, user := cell.Node(0), cell.Node(1)

@@ -13,9 +13,9 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// TestAPI makes every call of a Client, with what it promises in each case, through the cell leader, through a follower and
-// through a dialled Client: the same functions, because a program must not notice which of them it has. Others act through
-// another node meanwhile.
+// TestAPI makes every call of a Client, with what it promises in each case, through the cell
+// leader, through a follower and through a dialled Client: the same functions, because a program
+// must not notice which of them it has. Others act through another node meanwhile.
 func TestAPI(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

@@ -14,8 +14,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// nextMark makes the log longer until all running nodes have passed the next index at which states are compared, and gives
-// it. Errors are the cell's end, which the tests look at.
+// nextMark makes the log longer until all running nodes have passed the next index at which states
+// are compared, and gives it. Errors are the cell's end, which the tests look at.
 func nextMark(t *testing.T, cell *chubbytest.Cell) uint64 {
 	t.Helper()
 	mark := (cell.Leader().Status().AppliedIndex/1000 + 1) * 1000
@@ -46,8 +46,8 @@ func diverge(t *testing.T, cell *chubbytest.Cell, nodes ...int) {
 	}
 }
 
-// wantDiverged waits until a node has stopped because its state was another, and tells the cell under test that this is
-// right.
+// wantDiverged waits until a node has stopped because its state was another, and tells the cell
+// under test that this is right.
 func wantDiverged(t *testing.T, cell *chubbytest.Cell, i int, mark uint64, cure string) {
 	t.Helper()
 	n := cell.Node(i)
@@ -79,7 +79,8 @@ const (
 	cureRecover = "Recover the directory of the member that is right"
 )
 
-// One follower of three has another state. It stops, the others go on, and it comes back as a new member.
+// One follower of three has another state. It stops, the others go on, and it comes back as a new
+// member.
 func TestAuditFollower(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -106,6 +107,7 @@ func TestAuditFollower(t *testing.T) {
 
 // The cell leader has another state than its followers. Somebody else leads before it stops.
 func TestAuditLeader(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		i := cell.Index(cell.Leader())
 		diverge(t, cell, i)
@@ -182,8 +184,8 @@ func TestAuditWithoutThird(t *testing.T) {
 	}
 }
 
-// A nonvoter is not asked for its opinion, but must have the voters' state all the same. A voter of a release that does not
-// know the question keeps nobody from going on.
+// A nonvoter is not asked for its opinion, but must have the voters' state all the same. A voter of
+// a release that does not know the question keeps nobody from going on.
 func TestAuditOthers(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -209,9 +211,10 @@ func TestAuditOthers(t *testing.T) {
 	}, calm)
 }
 
-// Goal: members whose states are equal are never taken for different ones. Method: cells whose logs are cut often live
-// through restarts, crashes, partitions, pauses, installed snapshots, new leaders and new members, while everybody writes;
-// in the end all must have been compared. A node that stopped by itself fails the test.
+// Goal: members whose states are equal are never taken for different ones. Method: cells whose logs
+// are cut often live through restarts, crashes, partitions, pauses, installed snapshots, new
+// leaders and new members, while everybody writes; in the end all must have been compared. A node
+// that stopped by itself fails the test.
 func TestAuditSchedules(t *testing.T) {
 	t.Parallel()
 	first, total, entries := max(*histSeed, 1), uint64(1), uint64(3000)

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 
 	"github.com/chubbygo/chubby"
@@ -50,8 +51,8 @@ func tree(t *testing.T, n *chubby.Node) map[string]chubby.Entry {
 	return all
 }
 
-// wantTree compares entries, with all their numbers. Ephemeral ones are not to be there; directories that had some have
-// changed.
+// wantTree compares entries, with all their numbers. Ephemeral ones are not to be there;
+// directories that had some have changed.
 func wantTree(t *testing.T, got, want map[string]chubby.Entry) {
 	t.Helper()
 	for _, path := range slices.Sorted(maps.Keys(want)) {
@@ -118,7 +119,8 @@ func fill(t *testing.T, n *chubby.Node) *chubby.Lock {
 	return l
 }
 
-// wantNewEpoch checks that nothing of an old epoch holds on a node: old is a sequencer of it, seen a revision.
+// wantNewEpoch checks that nothing of an old epoch holds on a node: old is a sequencer of it, seen
+// a revision.
 func wantNewEpoch(t *testing.T, n *chubby.Node, old fence.Sequencer, seen uint64) {
 	t.Helper()
 	ctx := within(t, time.Minute)
@@ -151,8 +153,10 @@ func wantNewEpoch(t *testing.T, n *chubby.Node, old fence.Sequencer, seen uint64
 	}
 }
 
-// A backup from any node, restored into a real directory: every entry with its numbers, and nothing of the sessions.
+// A backup from any node, restored into a real directory: every entry with its numbers, and nothing
+// of the sessions.
 func TestBackupRestore(t *testing.T) {
+	t.Parallel()
 	var dirs []string
 	for range 3 {
 		dirs = append(dirs, filepath.Join(t.TempDir(), "made", "here"))
@@ -191,9 +195,10 @@ func TestBackupRestore(t *testing.T) {
 	})
 }
 
-// What the old cell did after the backup has numbers that the restored one never gives: a condition on one of them does
-// not hold for something else.
+// What the old cell did after the backup has numbers that the restored one never gives: a condition
+// on one of them does not hold for something else.
 func TestRestoreNumbersNeverTwice(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		old := cell.Leader()
 		mustSet(t, old, "/a", "backed up")
@@ -231,7 +236,8 @@ func TestRestoreNumbersNeverTwice(t *testing.T) {
 	})
 }
 
-// wantNothing checks that there is nothing at dir, and nothing made on the way to it, which begins below parent.
+// wantNothing checks that there is nothing at dir, and nothing made on the way to it, which begins
+// below parent.
 func wantNothing(t *testing.T, parent string) {
 	t.Helper()
 	entries, err := os.ReadDir(parent)
@@ -311,8 +317,8 @@ func TestRestoreRefuses(t *testing.T) {
 	}
 }
 
-// Wherever a process dies in Restore, the directory is taken neither for a node's nor for an empty one. The errors name
-// what to remove, and then the backup can be restored there.
+// Wherever a process dies in Restore, the directory is taken neither for a node's nor for an empty
+// one. The errors name what to remove, and then the backup can be restored there.
 func TestRestoreDies(t *testing.T) {
 	source := openNode(t, chubby.Options{})
 	mustSet(t, source, "/a", "x")
@@ -377,7 +383,8 @@ func TestRestoreDies(t *testing.T) {
 	}
 }
 
-// Whichever write to the disk fails, Restore says so and leaves nothing; the same backup can then be restored.
+// Whichever write to the disk fails, Restore says so and leaves nothing; the same backup can then
+// be restored.
 func TestRestoreDiskFails(t *testing.T) {
 	t.Parallel()
 	source := openNode(t, chubby.Options{})
@@ -448,8 +455,8 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-// A backup from a follower has what was acknowledged elsewhere before the call, although the follower does not hear of it
-// by itself.
+// A backup from a follower has what was acknowledged elsewhere before the call, although the
+// follower does not hear of it by itself.
 func TestBackupIsLinearizable(t *testing.T) {
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Leader()
@@ -478,4 +485,89 @@ func TestBackupIsLinearizable(t *testing.T) {
 		wantGet(t, n, "/a", "x")
 		n.Close()
 	})
+}
+
+// Goal: of two cells that were restored from one backup, the later one gives no number that the
+// earlier one gave, and a resource sides with it. Method: the same is done in both, one after the
+// other, so that they would count alike. The backup is from the bubble's present, and from its
+// future: then the clock does not lead to a newer epoch.
+func TestRestoreTwice(t *testing.T) {
+	t.Parallel()
+	source := openNode(t, chubby.Options{})
+	mustSet(t, source, "/a", "backed up")
+	ahead := mustBackup(t, source)
+	if err := source.Close(); err != nil {
+		t.Fatal(err)
+	}
+	for name, backup := range map[string][]byte{"now": nil, "ahead of the clock": ahead} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				if backup == nil {
+					n := openNode(t, chubby.Options{})
+					mustSet(t, n, "/a", "backed up")
+					backup = mustBackup(t, n)
+				}
+				var guard fence.Guard
+				first := restoreAndUse(t, backup, &guard, used{})
+				time.Sleep(time.Second)
+				second := restoreAndUse(t, backup, &guard, first)
+				// And a backup of what was restored.
+				time.Sleep(time.Second)
+				third := restoreAndUse(t, second.backup, &guard, second)
+				time.Sleep(time.Second)
+				restoreAndUse(t, second.backup, &guard, third)
+			})
+		})
+	}
+}
+
+// used is what a cell has given to those who used it.
+type used struct {
+	sequencer   fence.Sequencer
+	generations []uint64
+	backup      []byte
+}
+
+// restoreAndUse restores a cell and uses it, with what others remember of the one before.
+func restoreAndUse(t *testing.T, backup []byte, guard *fence.Guard, before used) (u used) {
+	t.Helper()
+	o := chubby.Options{Hooks: &hook.Hooks{Disk: new(hook.Disk)}}
+	if err := chubby.Restore(bytes.NewReader(backup), o); err != nil {
+		t.Fatal(err)
+	}
+	n := openNode(t, o)
+	defer n.Close()
+	ctx := within(t, time.Minute)
+	u.sequencer = mustLock(t, n, "/lock").Sequencer() // first, or what is wrong below would move it
+	for i := range 10 {
+		s, err := n.Set(ctx, "/a", fmt.Append(nil, i))
+		if err != nil {
+			t.Fatal(err)
+		}
+		u.generations = append(u.generations, s.Generation)
+		for _, g := range before.generations {
+			if _, err := n.Set(ctx, "/a", nil, chubby.IfGeneration(g)); !errors.Is(err, chubby.ErrConflict) {
+				t.Errorf("generation %d of the cell before, after %d of this one: %v", g, s.Generation, err)
+			}
+		}
+	}
+	if err := guard.Check(u.sequencer); err != nil {
+		t.Errorf("the resource refuses the holder: %v", err)
+	}
+	if before.generations != nil {
+		if err := guard.Check(before.sequencer); !errors.Is(err, fence.ErrStale) {
+			t.Errorf("the resource takes %v after %v: %v", before.sequencer, u.sequencer, err)
+		}
+		if err := n.CheckSequencer(ctx, before.sequencer); !errors.Is(err, chubby.ErrStaleSequencer) {
+			t.Errorf("the cell takes %v beside %v: %v", before.sequencer, u.sequencer, err)
+		}
+		for _, err := range n.Watch(ctx, "/", chubby.WatchOptions{From: before.generations[0]}) {
+			if !errors.Is(err, chubby.ErrLagged) {
+				t.Errorf("a watch from a revision of the cell before: %v", err)
+			}
+			break
+		}
+	}
+	u.backup = mustBackup(t, n)
+	return u
 }

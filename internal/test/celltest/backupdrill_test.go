@@ -18,10 +18,10 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// Goal: whatever a cell has in it, and whatever is going on, a backup is the whole of one moment, and a damaged one is
-// refused without a trace. Method: a random state, a backup while writers change pairs of entries that must always be
-// equal, a restore, a comparison of everything; then cuts at every border, flipped bits, bytes that follow. -long makes it
-// 100 drills.
+// Goal: whatever a cell has in it, and whatever is going on, a backup is the whole of one moment,
+// and a damaged one is refused without a trace. Method: a random state, a backup while writers
+// change pairs of entries that must always be equal, a restore, a comparison of everything; then
+// cuts at every border, flipped bits, bytes that follow. -long makes it 100 drills.
 func TestBackupDrills(t *testing.T) {
 	t.Parallel()
 	drills := 2
@@ -183,7 +183,8 @@ func populate(t *testing.T, n *chubby.Node, random *rand.Rand) {
 		}
 	}
 	for p, e := range tree(t, n) {
-		// What would be gone with its session takes its directories along or not; that is for other tests.
+		// What would be gone with its session takes its directories along or not; that is for other
+		// tests.
 		if e.Stat.Dir && e.Stat.Ephemeral {
 			if err := n.DeleteTree(ctx, p); err != nil && !errors.Is(err, chubby.ErrNotFound) {
 				t.Fatal(err)
@@ -192,7 +193,8 @@ func populate(t *testing.T, n *chubby.Node, random *rand.Rand) {
 	}
 }
 
-// damages gives a backup cut at each border of its records and at random places, with flipped bits, and with bytes after it.
+// damages gives a backup cut at each border of its records and at random places, with flipped bits,
+// and with bytes after it.
 func damages(b []byte, random *rand.Rand) []io.Reader {
 	var list []io.Reader
 	const header = 17

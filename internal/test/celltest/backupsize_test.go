@@ -10,7 +10,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// A backup over a dialled Client takes the memory of a few parts, on both sides together, however large it is: here it has 50 MB.
+// A backup over a dialled Client takes the memory of a few parts, on both sides together, however
+// large it is: here it has 50 MB.
 func TestBackupInBoundedMemory(t *testing.T) {
 	if testing.Short() {
 		t.Skip("50 MB")

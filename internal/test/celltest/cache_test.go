@@ -25,7 +25,8 @@ func caching(cell *chubbytest.Cell) *chubby.Client {
 	return cell.DialWith(func(o *chubby.DialOptions) { o.CacheBytes = 1 << 20 })
 }
 
-// atOnce reports whether c answers a Get of path without the network, which takes no time in a bubble.
+// atOnce reports whether c answers a Get of path without the network, which takes no time in a
+// bubble.
 func atOnce(c *chubby.Client, path string) bool {
 	began := time.Now()
 	_, err := c.Get(context.Background(), path)
@@ -54,14 +55,17 @@ func wantNow(t *testing.T, c *chubby.Client, path, want string) {
 	}
 }
 
-// Whatever changes an entry, and whoever does it, a caching client sees it with its next Get or Stat.
+// Whatever changes an entry, and whoever does it, a caching client sees it with its next Get or
+// Stat.
 func TestCacheSeesEveryChange(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		seesEveryChange(t, cell.Leader(), caching(cell), cell.Dial())
 	})
 }
 
-// seesEveryChange changes an entry in all ways, on n and by others, and wants c, which caches, to show it.
+// seesEveryChange changes an entry in all ways, on n and by others, and wants c, which caches, to
+// show it.
 func seesEveryChange(t *testing.T, n *chubby.Node, c, other *chubby.Client) {
 	t.Helper()
 	ctx := t.Context()
@@ -145,9 +149,10 @@ func seesEveryChange(t *testing.T, n *chubby.Node, c, other *chubby.Client) {
 	}
 }
 
-// Who may not read any longer is not answered from the cache either: new names on an entry or above it, another list,
-// and the lists' being turned on.
+// Who may not read any longer is not answered from the cache either: new names on an entry or above
+// it, another list, and the lists' being turned on.
 func TestCacheFollowsRights(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx := within(t, 10*time.Minute)
 		n := cell.Leader()
@@ -198,9 +203,10 @@ func TestCacheFollowsRights(t *testing.T) {
 	})
 }
 
-// A client that cannot be reached answers from its cache for a lease, not longer, and costs a writer that long at most.
-// Writers to other entries notice nothing.
+// A client that cannot be reached answers from its cache for a lease, not longer, and costs a
+// writer that long at most. Writers to other entries notice nothing.
 func TestCacheOfUnreachableClient(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Leader()
 		mustSet(t, n, "/f", "old")
@@ -249,8 +255,10 @@ func TestCacheOfUnreachableClient(t *testing.T) {
 	})
 }
 
-// A new leader hears from living caches at once, and waits for dead ones no longer than a lease. Nobody reads the past.
+// A new leader hears from living caches at once, and waits for dead ones no longer than a lease.
+// Nobody reads the past.
 func TestCacheAcrossLeaders(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx := t.Context()
 		n := cell.Leader()
@@ -281,8 +289,10 @@ func TestCacheAcrossLeaders(t *testing.T) {
 	})
 }
 
-// A leader that was deposed renews nothing and fills nothing, though its client reaches nobody else.
+// A leader that was deposed renews nothing and fills nothing, though its client reaches nobody
+// else.
 func TestCacheOfDeposedLeader(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Leader()
 		mustSet(t, n, "/f", "old")
@@ -323,8 +333,10 @@ func TestCacheOfDeposedLeader(t *testing.T) {
 	})
 }
 
-// A cache whose Client closes, or whose default session is closed, holds up nobody, now or under the next leader.
+// A cache whose Client closes, or whose default session is closed, holds up nobody, now or under
+// the next leader.
 func TestCacheEndsWithSession(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx := t.Context()
 		n := cell.Leader()
@@ -365,8 +377,9 @@ func TestCacheEndsWithSession(t *testing.T) {
 	})
 }
 
-// TestCacheHistory has clients with and without a cache, and nodes, work on a few files, while members and clients are cut
-// off, frozen and crashed and leaders change. Everything must fit into one order: a cached Get of the past would not.
+// TestCacheHistory has clients with and without a cache, and nodes, work on a few files, while
+// members and clients are cut off, frozen and crashed and leaders change. Everything must fit into
+// one order: a cached Get of the past would not.
 func TestCacheHistory(t *testing.T) {
 	t.Parallel()
 	length := 25 * time.Second
@@ -378,8 +391,8 @@ func TestCacheHistory(t *testing.T) {
 	})
 }
 
-// readingFromMemory runs cells in which some reads are answered from memory, at least so many in each, and wants all calls to fit
-// into one order.
+// readingFromMemory runs cells in which some reads are answered from memory, at least so many in
+// each, and wants all calls to fit into one order.
 func readingFromMemory(t *testing.T, least int64, run func(t *testing.T, h *history, hits *atomic.Int64, seed uint64)) {
 	t.Helper()
 	seeds := []uint64{1, 2}
@@ -496,9 +509,10 @@ func cacheFaults(ctx context.Context, cell *chubbytest.Cell, rng *rand.Rand) {
 	}
 }
 
-// A client has one address, as behind a load balancer, and the member there does not lead. It caches all the same, sees each change
-// with its next read, and goes on when the leader changes.
+// A client has one address, as behind a load balancer, and the member there does not lead. It
+// caches all the same, sees each change with its next read, and goes on when the leader changes.
 func TestCacheBehindOneMember(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Index(cell.Leader())
 		home := (lead + 1) % 3

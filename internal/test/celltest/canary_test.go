@@ -28,9 +28,10 @@ func (n *noted) Write(p []byte) (int, error) {
 	return n.b.Write(p)
 }
 
-// TestCanary searches everything that a cell tells people (logs down to the smallest, errors, Status, Members) for what it
-// must not tell: its secret and the contents of its files.
+// TestCanary searches everything that a cell tells people (logs down to the smallest, errors,
+// Status, Members) for what it must not tell: its secret and the contents of its files.
 func TestCanary(t *testing.T) {
+	t.Parallel()
 	secret, contents := []byte("canary-of-the-secret-0123456789abcdef"), []byte("canary-of-the-contents")
 	var out noted
 	logger := slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug - 4}))

@@ -19,7 +19,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// TestMain lets the heap grow. Cells that have ended are garbage, and to collect them less often saves a sixth of all work.
+// TestMain lets the heap grow. Cells that have ended are garbage, and to collect them less often
+// saves a sixth of all work.
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400)
 	debug.SetMemoryLimit(512 << 20)
@@ -72,6 +73,7 @@ func others(n, i int) []int {
 }
 
 func TestEveryCallOnEveryNode(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		for i, n := range cell.Nodes() {
 			path := fmt.Sprintf("/from/n%d", i)
@@ -89,6 +91,7 @@ func TestEveryCallOnEveryNode(t *testing.T) {
 
 // A write acknowledged on one node is in the memory of the others before anything else is written.
 func TestFollowersHearOfCommitsAtOnce(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		for _, n := range cell.Nodes() {
 			if err := n.WaitReady(within(t, time.Minute)); err != nil {
@@ -116,6 +119,7 @@ func TestFollowersHearOfCommitsAtOnce(t *testing.T) {
 }
 
 func TestLeaderCrash(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/before", "1")
 		for range 3 {
@@ -133,8 +137,10 @@ func TestLeaderCrash(t *testing.T) {
 	})
 }
 
-// Crash all nodes at once: what was acknowledged is there when they are back, whichever come back first.
+// Crash all nodes at once: what was acknowledged is there when they are back, whichever come back
+// first.
 func TestAllCrash(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		for i := range 20 {
 			mustSet(t, cell.Node(i%3), fmt.Sprintf("/k%d", i), "v")
@@ -151,6 +157,7 @@ func TestAllCrash(t *testing.T) {
 }
 
 func TestMinorityAnswersNothing(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
 		old := cell.Index(cell.Leader())
@@ -169,10 +176,12 @@ func TestMinorityAnswersNothing(t *testing.T) {
 	})
 }
 
-// The proof of leadership: a leader that was frozen while another was elected must not answer from its memory, however
-// much it believes that it leads. Its raft does believe so: the goroutine that would step down hangs in a write to the
-// disk, as that of a process whose disk or machine stands still does.
+// The proof of leadership: a leader that was frozen while another was elected must not answer from
+// its memory, however much it believes that it leads. Its raft does believe so: the goroutine that
+// would step down hangs in a write to the disk, as that of a process whose disk or machine stands
+// still does.
 func TestReadDeposedLeader(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
 		for round := range 5 {
@@ -240,8 +249,9 @@ func TestFastGet(t *testing.T) {
 	})
 }
 
-// Goal: whatever was acknowledged longer ago than Age is there. Method: the leader's callers count up, over a network that
-// is slow in one direction and fast in the other by turns, and a follower's memory is compared with what they had been told.
+// Goal: whatever was acknowledged longer ago than Age is there. Method: the leader's callers count
+// up, over a network that is slow in one direction and fast in the other by turns, and a follower's
+// memory is compared with what they had been told.
 func TestFastGetAge(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -293,6 +303,7 @@ func TestFastGetAge(t *testing.T) {
 }
 
 func TestFastGetAfterRestart(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
 		cell.Partition([]int{0}, []int{1, 2})
@@ -312,6 +323,7 @@ func TestFastGetAfterRestart(t *testing.T) {
 
 // A leader that closes hands over instead of leaving the others to find out.
 func TestCloseHandsOver(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
 		for range 3 {
@@ -337,6 +349,7 @@ func TestCloseHandsOver(t *testing.T) {
 }
 
 func TestCloseEndsCalls(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
 		cell.Partition([]int{0}, []int{1}, []int{2})
@@ -364,9 +377,10 @@ func TestCloseEndsCalls(t *testing.T) {
 	})
 }
 
-// The log stays below its limit while much more than that is written, and a node that was away for all of it comes back
-// by snapshot.
+// The log stays below its limit while much more than that is written, and a node that was away for
+// all of it comes back by snapshot.
 func TestLogStaysBounded(t *testing.T) {
+	t.Parallel()
 	const limit = 256 << 10
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		away := others(3, cell.Index(cell.Leader()))[0]
@@ -392,8 +406,10 @@ func TestLogStaysBounded(t *testing.T) {
 	}, func(o *chubby.Options) { o.MaxLogBytes = limit })
 }
 
-// Where the few entries that stay are larger than the log may be, there is not another snapshot for each write.
+// Where the few entries that stay are larger than the log may be, there is not another snapshot for
+// each write.
 func TestFewLargeEntries(t *testing.T) {
+	t.Parallel()
 	var writes atomic.Int64
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		value := make([]byte, 100<<10)
@@ -420,6 +436,7 @@ func TestFewLargeEntries(t *testing.T) {
 
 // The log is compacted when it has reached 85 % of MaxLogBytes, and not before: the seed's rule.
 func TestCompactionThreshold(t *testing.T) {
+	t.Parallel()
 	const limit = 1 << 20
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Leader()

@@ -27,9 +27,10 @@ func wantFree(t *testing.T, cell *chubbytest.Cell, i int, path string) {
 	}
 }
 
-// All members are closed at the same moment, as by a deploy: who has nothing to end stays until the holder's session has ended, so
-// the lock is free although the holder's node never comes back.
+// All members are closed at the same moment, as by a deploy: who has nothing to end stays until the
+// holder's session has ended, so the lock is free although the holder's node never comes back.
 func TestCloseAllAtOnce(t *testing.T) {
+	t.Parallel()
 	for holder := range 3 {
 		inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 			if _, err := cell.Node(holder).Lock(within(t, time.Minute), "/deploy"); err != nil {
@@ -52,8 +53,10 @@ func TestCloseAllAtOnce(t *testing.T) {
 	}
 }
 
-// The holder is closed while the cell has no majority: when it is back, the cell ends its session, and no other one.
+// The holder is closed while the cell has no majority: when it is back, the cell ends its session,
+// and no other one.
 func TestCloseWithoutMajority(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		for i, path := range []string{"/closed", "/crashed"} {
 			if _, err := cell.Node(i).Lock(within(t, time.Minute), path); err != nil {
@@ -75,6 +78,7 @@ func TestCloseWithoutMajority(t *testing.T) {
 
 // A member that is closed alone waits for nobody, though the others have sessions.
 func TestCloseAloneIsQuick(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		for i := range 3 {
 			mustSet(t, cell.Node(i), "/x", "1") // a default session

@@ -18,10 +18,12 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// fewDescriptors is set for the process whose node may have no more files and connections than it says.
+// fewDescriptors is set for the process whose node may have no more files and connections than it
+// says.
 const fewDescriptors = "CHUBBY_FEW_DESCRIPTORS"
 
-// Clients that never go, as of a program that dials for each request and forgets to close, do not keep members out.
+// Clients that never go, as of a program that dials for each request and forgets to close, do not
+// keep members out.
 func TestMembersGetInBesideClients(t *testing.T) {
 	if os.Getenv(fewDescriptors) != "" {
 		liveWithFewDescriptors()

@@ -15,8 +15,9 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// The home is cut off from the cell, while its stream to the client stands, and another becomes home; then that is, and the
-// first is home again, on the same stream; and so on. The watch misses nothing.
+// The home is cut off from the cell, while its stream to the client stands, and another becomes
+// home; then that is, and the first is home again, on the same stream; and so on. The watch misses
+// nothing.
 func TestDialHomeAgain(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -61,8 +62,8 @@ func TestDialHomeAgain(t *testing.T) {
 	})
 }
 
-// Members crash one after the other, and with each a client's home may be gone: its session, its lock, its waiting call and
-// its watch go on, and each write is done once.
+// Members crash one after the other, and with each a client's home may be gone: its session, its
+// lock, its waiting call and its watch go on, and each write is done once.
 func TestDialMembersCrash(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -157,8 +158,8 @@ func TestDialMembersCrash(t *testing.T) {
 	}, calm)
 }
 
-// While all members are frozen in turn, or cut off from the client or from each other, a client has a home that answers
-// most of the time, and a change of the cell leader loses no session of 50.
+// While all members are frozen in turn, or cut off from the client or from each other, a client has
+// a home that answers most of the time, and a change of the cell leader loses no session of 50.
 func TestDialLeaderChange(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -203,6 +204,7 @@ func TestDialLeaderChange(t *testing.T) {
 
 // A grant whose news got lost with the connections is found when there are new ones.
 func TestDialMissedGrant(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.DialWith(func(o *chubby.DialOptions) { o.SessionLease = time.Minute })
 		l, err := cell.Node(0).Lock(t.Context(), "/l")
@@ -231,8 +233,8 @@ func TestDialMissedGrant(t *testing.T) {
 	})
 }
 
-// While the cell has no leader, a client with a session, a watch and a waiting call says little, for there may be thousands
-// of them, and what they say keeps a busy cell from its election.
+// While the cell has no leader, a client with a session, a watch and a waiting call says little,
+// for there may be thousands of them, and what they say keeps a busy cell from its election.
 func TestDialQuietWithoutLeader(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -296,8 +298,10 @@ func (c countingConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// MaxRetries ends calls, and not what gives locks back: they would be nobody's, for as long as the process lives.
+// MaxRetries ends calls, and not what gives locks back: they would be nobody's, for as long as the
+// process lives.
 func TestDialRetriesGiveBack(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		others := mustLock(t, cell.Node(0), "/queued")
 		for _, n := range cell.Nodes() {
@@ -329,8 +333,10 @@ func TestDialRetriesGiveBack(t *testing.T) {
 	})
 }
 
-// A session that may have been opened is no doubt about the caller's own command, which was never sent.
+// A session that may have been opened is no doubt about the caller's own command, which was never
+// sent.
 func TestDialRetriesOpeningSession(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		for _, n := range cell.Nodes() {
 			if err := n.WaitReady(within(t, time.Minute)); err != nil {
@@ -411,9 +417,10 @@ func TestDialOutcomes(t *testing.T) {
 	})
 }
 
-// A client that was cut off for longer than its lease knows by its own clock that its locks are not to be relied on, before
-// the cell gives them away, and its session is over when it is back.
+// A client that was cut off for longer than its lease knows by its own clock that its locks are not
+// to be relied on, before the cell gives them away, and its session is over when it is back.
 func TestDialLease(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.DialWith(func(o *chubby.DialOptions) { o.SessionLease, o.GracePeriod = 2*time.Second, time.Minute })
 		l, err := c.Lock(t.Context(), "/l")
@@ -455,8 +462,10 @@ func TestDialLease(t *testing.T) {
 	})
 }
 
-// A watch of many clients at a tree that is deleted at once is told of each entry, though the answer takes many frames.
+// A watch of many clients at a tree that is deleted at once is told of each entry, though the
+// answer takes many frames.
 func TestDialLargeAnswers(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Dial()
 		const files, size = 40, 200 << 10

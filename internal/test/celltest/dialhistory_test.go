@@ -14,8 +14,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/lincheck"
 )
 
-// TestHistoryDialled is TestHistory with most callers behind dialled Clients, while members crash, stand still and are cut
-// off from each other and from the clients.
+// TestHistoryDialled is TestHistory with most callers behind dialled Clients, while members crash,
+// stand still and are cut off from each other and from the clients.
 func TestHistoryDialled(t *testing.T) {
 	t.Parallel()
 	seeds, length := []uint64{1}, 30*time.Second

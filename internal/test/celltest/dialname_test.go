@@ -10,9 +10,11 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A Client knows three members by the one name that stands for them. It loses nothing, whichever of them is silent, is apart from the
-// others, or is replaced: it finds the next one in time for its session, whose lease is short.
+// A Client knows three members by the one name that stands for them. It loses nothing, whichever of
+// them is silent, is apart from the others, or is replaced: it finds the next one in time for its
+// session, whose lease is short.
 func TestDialName(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := deploy(t, "a0", "a1", "a2")
 		d.net.Roam("client")

@@ -53,8 +53,10 @@ func manyAddrs(n int) (list []string) {
 	return list
 }
 
-// A cell without enough members, of another name, or of another secret, is told at once or when time or tries are over.
+// A cell without enough members, of another name, or of another secret, is told at once or when
+// time or tries are over.
 func TestDialRefused(t *testing.T) {
+	t.Parallel()
 	secret := []byte(strings.Repeat("s", 32))
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
@@ -154,7 +156,8 @@ func TestDialTCP(t *testing.T) {
 	}
 }
 
-// TestSeedCellAndClient: the three server files and the client file of the original, as its documentation prints them, make a cell and a client.
+// TestSeedCellAndClient: the three server files and the client file of the original, as its
+// documentation prints them, make a cell and a client.
 func TestSeedCellAndClient(t *testing.T) {
 	t.Chdir(t.TempDir())
 	if err := os.Mkdir("Persister", 0o700); err != nil {
@@ -258,7 +261,8 @@ func freePorts(t *testing.T, n int) (ports []string) {
 	return ports
 }
 
-// With TLS a client is who its certificate says: sessions belong to that name, and another client cannot use them.
+// With TLS a client is who its certificate says: sessions belong to that name, and another client
+// cannot use them.
 func TestDialPrincipal(t *testing.T) {
 	ca, pool := newCA(t)
 	config := func(ca *testCA, name string, usage ...x509.ExtKeyUsage) *tls.Config {
@@ -298,8 +302,10 @@ func TestDialPrincipal(t *testing.T) {
 	}
 }
 
-// Without a certificate all clients have one principal, so their sessions are named after their processes. A member's have its ID.
+// Without a certificate all clients have one principal, so their sessions are named after their
+// processes. A member's have its ID.
 func TestSessionNames(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		host, err := os.Hostname()
 		if err != nil {

@@ -14,9 +14,9 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// TestDiskHeals damages the files of one member of three, again and again, while the others go on. Where its Open is
-// refused it does what the error says: the directory is removed, and the node joins anew. Each time it ends with all that
-// was acknowledged.
+// TestDiskHeals damages the files of one member of three, again and again, while the others go on.
+// Where its Open is refused it does what the error says: the directory is removed, and the node
+// joins anew. Each time it ends with all that was acknowledged.
 func TestDiskHeals(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -53,7 +53,8 @@ func TestDiskHeals(t *testing.T) {
 		if err := nodes[id].Close(); err != nil {
 			t.Fatal(err)
 		}
-		// The first two are refused for certain: what is nowhere else, and a page that everything is below.
+		// The first two are refused for certain: what is nowhere else, and a page that everything
+		// is below.
 		image := takeImage(t, dir)
 		d := randomDamage(rng, image)
 		if round < 2 {

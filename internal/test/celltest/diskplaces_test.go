@@ -50,7 +50,8 @@ func takeImage(t testing.TB, dir string) diskImage {
 	return m
 }
 
-// quietImage takes the image of a running node's directory. Two that are equal were taken while nothing moved.
+// quietImage takes the image of a running node's directory. Two that are equal were taken while
+// nothing moved.
 func quietImage(t testing.TB, dir string) diskImage {
 	t.Helper()
 	for last := takeImage(t, dir); ; {
@@ -87,8 +88,8 @@ func (d diskDamage) String() string {
 	return fmt.Sprintf("%s: %s at %d, bit %d", d.file, d.kind, d.at, d.bit)
 }
 
-// randomDamage chooses a place in what is used of a file. Half of the flipped bits are in the first 256 bytes of a page,
-// where bolt and the journal keep what they need to find anything.
+// randomDamage chooses a place in what is used of a file. Half of the flipped bits are in the first
+// 256 bytes of a page, where bolt and the journal keep what they need to find anything.
 func randomDamage(rng *rand.Rand, m diskImage) diskDamage {
 	d := diskDamage{file: diskFiles[rng.IntN(3)], bit: rng.IntN(8)}
 	if rng.IntN(20) == 0 {
@@ -133,8 +134,9 @@ func placeOptions(dir string) chubby.Options {
 	return chubby.Options{Dir: dir, HeartbeatTimeout: 20 * time.Millisecond, MaxLogBytes: 64 << 10, Limits: chubby.Limits{MinFreeDisk: -1}}
 }
 
-// diskHistory fills a directory with snapshots, a log that was compacted, and entries that are in the journal only. It
-// gives what a closed and what a killed node leave, and what was acknowledged. The newest write is that of /last.
+// diskHistory fills a directory with snapshots, a log that was compacted, and entries that are in
+// the journal only. It gives what a closed and what a killed node leave, and what was acknowledged.
+// The newest write is that of /last.
 func diskHistory(t *testing.T, dir string) (images map[string]diskImage, want map[string]map[string]string) {
 	t.Helper()
 	images, want = map[string]diskImage{}, map[string]map[string]string{}
@@ -182,7 +184,8 @@ func diskHistory(t *testing.T, dir string) (images map[string]diskImage, want ma
 	return images, want
 }
 
-// diskLacks compares what a node has, which is ready, with what was acknowledged. It gives the paths that differ.
+// diskLacks compares what a node has, which is ready, with what was acknowledged. It gives the
+// paths that differ.
 func diskLacks(n *chubby.Node, want map[string]string) (lacks []string, err error) {
 	for path, value := range want {
 		e, err := n.FastGet(context.Background(), path)
@@ -207,8 +210,8 @@ func refusal(err error) error {
 	return nil
 }
 
-// TestOpenDamagedSnapshot damages what is looked at last when a directory is opened, when the store is there already. That
-// must not stop a node which is not.
+// TestOpenDamagedSnapshot damages what is looked at last when a directory is opened, when the store
+// is there already. That must not stop a node which is not.
 func TestOpenDamagedSnapshot(t *testing.T) {
 	t.Parallel()
 	images, _ := diskHistory(t, t.TempDir())
@@ -216,7 +219,8 @@ func TestOpenDamagedSnapshot(t *testing.T) {
 	if err := image.put(dir); err != nil {
 		t.Fatal(err)
 	}
-	// Each snapshot is damaged, because free pages still hold the ones that were removed, and may stand anywhere.
+	// Each snapshot is damaged, because free pages still hold the ones that were removed, and may
+	// stand anywhere.
 	snaps := image.used["snap.db"]
 	magic := []byte("chubbyST")
 	if !bytes.Contains(snaps, magic) {
@@ -237,8 +241,8 @@ func TestOpenDamagedSnapshot(t *testing.T) {
 	}
 }
 
-// TestRecoverDamagedEnd damages what a killed node had acknowledged last. Nobody forgets that without a word; but whoever
-// has only this node left may go on without it.
+// TestRecoverDamagedEnd damages what a killed node had acknowledged last. Nobody forgets that
+// without a word; but whoever has only this node left may go on without it.
 func TestRecoverDamagedEnd(t *testing.T) {
 	t.Parallel()
 	images, want := diskHistory(t, t.TempDir())
@@ -269,7 +273,8 @@ func TestRecoverDamagedEnd(t *testing.T) {
 	}
 }
 
-// recoverPlace recovers a node that was refused, and says how much of what was acknowledged is there.
+// recoverPlace recovers a node that was refused, and says how much of what was acknowledged is
+// there.
 func recoverPlace(t *testing.T, dir string, want map[string]string) (outcome string, err error) {
 	if err := chubby.Recover(dir); errors.Is(err, chubby.ErrCorrupt) {
 		return "lost", nil
@@ -295,9 +300,10 @@ func recoverPlace(t *testing.T, dir string, want map[string]string) (outcome str
 	return "recovered", err
 }
 
-// TestDiskPlaces flips bits, zeroes pages and cuts off ends in the files of a closed and of a killed node, and opens it.
-// Either that is refused, with the file, the place and the cure, or everything is there that was acknowledged. What was refused
-// and can be recovered is a cell that works.
+// TestDiskPlaces flips bits, zeroes pages and cuts off ends in the files of a closed and of a
+// killed node, and opens it. Either that is refused, with the file, the place and the cure, or
+// everything is there that was acknowledged. What was refused and can be recovered is a cell that
+// works.
 func TestDiskPlaces(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {

@@ -19,6 +19,7 @@ import (
 
 // fn's return while it leads ends RunLeader, with its error, and the leadership.
 func TestRunLeader(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		s, err := cell.Node(0).NewSession(t.Context(), chubby.SessionOptions{})
 		if err != nil {
@@ -65,9 +66,10 @@ func TestRunLeader(t *testing.T) {
 	})
 }
 
-// A fn that closes the session under its leadership has given it up: RunLeader ends with its error, and does not campaign
-// again.
+// A fn that closes the session under its leadership has given it up: RunLeader ends with its error,
+// and does not campaign again.
 func TestRunLeaderClosedSession(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		n, boom := cell.Node(0), errors.New("boom")
 		s, err := n.NewSession(t.Context(), chubby.SessionOptions{})
@@ -98,6 +100,7 @@ func TestRunLeaderClosedSession(t *testing.T) {
 
 // Leaderships that are over at once do not follow each other without a pause.
 func TestRunLeaderPauses(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		runs := 0
 		err := cell.Node(0).RunLeader(within(t, time.Minute), "/e", nil, func(ctx context.Context, l *chubby.Leadership) error {
@@ -114,8 +117,9 @@ func TestRunLeaderPauses(t *testing.T) {
 	})
 }
 
-// Two candidates; whoever leads is cut off, again and again. No two contexts of fn are alive at once, no candidate runs fn
-// twice at once although its fn is slow to return, each comes back, and later leaderships have greater generations.
+// Two candidates; whoever leads is cut off, again and again. No two contexts of fn are alive at
+// once, no candidate runs fn twice at once although its fn is slow to return, each comes back, and
+// later leaderships have greater generations.
 func TestRunLeaderGoesOn(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -177,9 +181,10 @@ func TestRunLeaderGoesOn(t *testing.T) {
 	}, calm)
 }
 
-// A session that is saved from jeopardy still leads: fn is called again with the same leadership. One that is not ends a
-// Session's RunLeader, after fn has returned.
+// A session that is saved from jeopardy still leads: fn is called again with the same leadership.
+// One that is not ends a Session's RunLeader, after fn has returned.
 func TestRunLeaderJeopardy(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		s, err := cell.Node(0).NewSession(t.Context(), chubby.SessionOptions{})
 		if err != nil {
@@ -219,8 +224,10 @@ func TestRunLeaderJeopardy(t *testing.T) {
 	}, calm)
 }
 
-// ctx ends it with the error of ctx, whether it leads, waits, or is in jeopardy. An error that fn has of its own goes first.
+// ctx ends it with the error of ctx, whether it leads, waits, or is in jeopardy. An error that fn
+// has of its own goes first.
 func TestRunLeaderCtx(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		run := func(i int, fn func(context.Context) error) (cancel func(), done chan error, began chan struct{}) {
 			ctx, cancel := context.WithCancel(context.Background())
@@ -362,6 +369,7 @@ func TestRunLeaderNags(t *testing.T) {
 
 // What the cell refuses for the moment is asked for again.
 func TestRunLeaderOverloaded(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Node(0)
 		e, l := mustLock(t, n, "/e"), mustLock(t, n, "/other")
@@ -381,8 +389,9 @@ func TestRunLeaderOverloaded(t *testing.T) {
 	}, func(o *chubby.Options) { o.Limits.Waiters = 1 })
 }
 
-// A campaign, or another Lock call, whose session ends while it waits is told so and leaves nothing in the queue. A call
-// on the Client does not slip into a new session, at the end of the queue, unnoticed.
+// A campaign, or another Lock call, whose session ends while it waits is told so and leaves nothing
+// in the queue. A call on the Client does not slip into a new session, at the end of the queue,
+// unnoticed.
 func TestWaitEndsWithSession(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

@@ -10,9 +10,11 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// A session that an operator ends goes by its lease: the holder knows first, and the lock goes on afterwards. The leader changes
-// meanwhile, and gives all sessions a full lease anew, so the call has to ask it again.
+// A session that an operator ends goes by its lease: the holder knows first, and the lock goes on
+// afterwards. The leader changes meanwhile, and gives all sessions a full lease anew, so the call
+// has to ask it again.
 func TestEndSession(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx := within(t, 10*time.Minute)
 		holder, next, operator := cell.Dial(), cell.Dial(), cell.Dial()

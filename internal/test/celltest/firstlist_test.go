@@ -13,9 +13,11 @@ import (
 
 var aclNames = chubby.ACLNames{Read: "all", Write: "all", ChangeACL: "admins"}
 
-// The first list of a cell turns all lists on. Goal: nobody closes the cell so, by any call that makes a file, from a dialled Client or
-// from that of a node. Method: each call is tried, and then somebody else writes.
+// The first list of a cell turns all lists on. Goal: nobody closes the cell so, by any call that
+// makes a file, from a dialled Client or from that of a node. Method: each call is tried, and then
+// somebody else writes.
 func TestFirstListShutsNobodyOut(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx := within(t, time.Minute)
 		n := cell.Leader()
@@ -62,6 +64,7 @@ func TestFirstListShutsNobodyOut(t *testing.T) {
 
 // Who names the root's lists first, and stays among those who may change them, turns the lists on.
 func TestFirstList(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx := within(t, time.Minute)
 		c := cell.Dial()
@@ -89,9 +92,10 @@ func TestFirstList(t *testing.T) {
 	})
 }
 
-// A node may name the root's lists again while nobody else may, so its first list may come before the names. It may also hand over to
-// others.
+// A node may name the root's lists again while nobody else may, so its first list may come before
+// the names. It may also hand over to others.
 func TestFirstListOfNode(t *testing.T) {
+	t.Parallel()
 	for name, turnOn := range map[string]func(ctx context.Context, c *chubby.Client) error{
 		"lists first": func(ctx context.Context, c *chubby.Client) error {
 			_, err := c.Set(ctx, "/acl/all", []byte("*"))
@@ -116,7 +120,8 @@ func TestFirstListOfNode(t *testing.T) {
 	}
 }
 
-// SetACL does what a handle's does, and ACLInfo tells what counts, with the names of the nearest ancestor where an entry has none.
+// SetACL does what a handle's does, and ACLInfo tells what counts, with the names of the nearest
+// ancestor where an entry has none.
 func apiACL(s *apiCase) {
 	info := func(path string, want chubby.ACLNames) {
 		s.Helper()

@@ -11,10 +11,12 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// Writes through a follower have to wait at the cell leader: for a client that is cut off and caches what they change, or
-// for a snapshot because the log is full. An Unlock through the same follower does not wait for them, and the next holder
-// has the lock at once. Nor does a write to another entry wait for that client.
+// Writes through a follower have to wait at the cell leader: for a client that is cut off and
+// caches what they change, or for a snapshot because the log is full. An Unlock through the same
+// follower does not wait for them, and the next holder has the lock at once. Nor does a write to
+// another entry wait for that client.
 func TestFollowerDoesNotHoldUpOthers(t *testing.T) {
+	t.Parallel()
 	const soon = 100 * time.Millisecond
 	waiting := func(t *testing.T, f *chubby.Node) (wait func()) {
 		var wg sync.WaitGroup
@@ -89,9 +91,10 @@ func TestFollowerDoesNotHoldUpOthers(t *testing.T) {
 	})
 }
 
-// Hundreds of callers write through a follower, one after the other, and all of them have to wait at the cell leader. Reads and
-// what frees something get through all the same.
+// Hundreds of callers write through a follower, one after the other, and all of them have to wait
+// at the cell leader. Reads and what frees something get through all the same.
 func TestCrowdBehindFollowerHoldsUpNobody(t *testing.T) {
+	t.Parallel()
 	const soon = 100 * time.Millisecond
 	var slow slowSnapshot
 	for name, hinder := range map[string]func(t *testing.T, cell *chubbytest.Cell, lead *chubby.Node){

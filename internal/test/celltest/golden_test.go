@@ -23,7 +23,8 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// What the first release wrote is opened by every later one. testdata/golden/v1/README.md says how it was made.
+// What the first release wrote is opened by every later one. testdata/golden/v1/README.md says how
+// it was made.
 const (
 	goldenFiles  = "../../../testdata/golden/v1"
 	goldenBackup = goldenFiles + "/backup"
@@ -34,8 +35,9 @@ func goldenOptions(dir string) chubby.Options {
 	return chubby.Options{ID: "a", Cell: "golden", Dir: dir, Hooks: &hook.Hooks{Boot: goldenBoot}}
 }
 
-// A directory of the first format has everything: entries with all their numbers, sessions with their locks and queues,
-// sequencers, texts of handles. It does so on a machine with other pages too, and it can be recovered.
+// A directory of the first format has everything: entries with all their numbers, sessions with
+// their locks and queues, sequencers, texts of handles. It does so on a machine with other pages
+// too, and it can be recovered.
 func TestGoldenDirectories(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -105,7 +107,8 @@ func TestGoldenBackup(t *testing.T) {
 	wantLasting(t, openNode(t, o), readText(t, goldenFiles+"/closed.txt"))
 }
 
-// wantLasting checks that a new epoch has what does not belong to sessions, of a cell that was described as old.
+// wantLasting checks that a new epoch has what does not belong to sessions, of a cell that was
+// described as old.
 func wantLasting(t *testing.T, n *chubby.Node, old string) {
 	t.Helper()
 	var want strings.Builder
@@ -123,8 +126,8 @@ func wantLasting(t *testing.T, n *chubby.Node, old string) {
 	}
 }
 
-// wantSequencers checks the sequencers that the cell has in its files: that of a lock that was held when the files were
-// made, and an older one.
+// wantSequencers checks the sequencers that the cell has in its files: that of a lock that was held
+// when the files were made, and an older one.
 func wantSequencers(t *testing.T, n *chubby.Node, held bool) {
 	t.Helper()
 	for path, want := range map[string]bool{"/sequencers/held": held, "/sequencers/stale": false} {
@@ -279,7 +282,8 @@ func entriesIn(t *testing.T, path string) (n int) {
 
 const goldenEnv = "CHUBBY_GOLDEN"
 
-// With -golden it makes those of the directories above, and the backup, that are missing. Nothing is ever written over.
+// With -golden it makes those of the directories above, and the backup, that are missing. Nothing
+// is ever written over.
 func TestMakeGolden(t *testing.T) {
 	if kind, dir, ok := strings.Cut(os.Getenv(goldenEnv), ":"); ok {
 		makeGolden(t, kind, dir)
@@ -336,7 +340,8 @@ func writeOnce(t *testing.T, path string, b []byte) {
 	}
 }
 
-// makeGolden is what the process does that makes a directory. All but "closed" end with it being killed.
+// makeGolden is what the process does that makes a directory. All but "closed" end with it being
+// killed.
 func makeGolden(t *testing.T, kind, dir string) {
 	o := goldenOptions(dir)
 	o.Listen = "127.0.0.1:0"
@@ -371,7 +376,8 @@ func makeGolden(t *testing.T, kind, dir string) {
 	t.Fatal(self.Kill())
 }
 
-// fillGolden puts something of everything into a cell. The client is to go on until the process ends.
+// fillGolden puts something of everything into a cell. The client is to go on until the process
+// ends.
 func fillGolden(t *testing.T, n *chubby.Node, c *chubby.Client) {
 	ctx := within(t, time.Minute)
 	must := func(_ any, err error) {

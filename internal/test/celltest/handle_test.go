@@ -13,8 +13,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// onEach runs f on the cell leader, on a follower and on a dialled Client of one cell, each in a directory of its own.
-// other is a Client of another process.
+// onEach runs f on the cell leader, on a follower and on a dialled Client of one cell, each in a
+// directory of its own. other is a Client of another process.
 func onEach(t *testing.T, f func(t *testing.T, dir string, c, other *chubby.Client)) {
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Leader()
@@ -59,6 +59,7 @@ var forAll = chubby.HandleOptions{Write: true, ChangeACL: true}
 
 // The ten rules of the original's file system.
 func TestTenRules(t *testing.T) {
+	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
 		ctx := within(t, time.Minute)
 		exists := func(path string) bool {
@@ -70,7 +71,8 @@ func TestTenRules(t *testing.T) {
 			return err == nil
 		}
 
-		// 1. /ls is where all cells begin: a full name is the same entry. 2. Files and directories can be opened.
+		// 1. /ls is where all cells begin: a full name is the same entry. 2. Files and directories
+		//    can be opened.
 		d := openHandle(t, c, "/ls/local"+dir+"/d", chubby.HandleOptions{Create: true, Dir: true, Write: true})
 		if st, err := openHandle(t, other, dir+"/d", chubby.HandleOptions{}).GetStat(ctx); err != nil || !st.Dir {
 			t.Error(st, err)
@@ -94,7 +96,8 @@ func TestTenRules(t *testing.T) {
 		if err != nil || len(list) != 2 || list[0].Path != dir+"/d/perm" || list[1].Path != dir+"/d/sub" {
 			t.Error(list, err)
 		}
-		// 4. Opening counts. 5. Closing is what one does when done. 6. It counts down; at nought a temporary file goes by
+		// 4. Opening counts. 5. Closing is what one does when done. 6. It counts down; at nought a
+		//    temporary file goes by
 		// itself, a permanent file or directory does not.
 		temp, err := d.Create(ctx, "temp", chubby.HandleOptions{Ephemeral: true, Write: true})
 		if err != nil {
@@ -117,7 +120,8 @@ func TestTenRules(t *testing.T) {
 		}
 		_, err = temp.GetStat(ctx)
 		wantErr(t, "a call after Close", err, chubby.ErrClosed)
-		// 7. Deleting removes any file or directory, at once; a directory must be empty, whatever its parent holds.
+		// 7. Deleting removes any file or directory, at once; a directory must be empty, whatever
+		//    its parent holds.
 		subAgain := openHandle(t, c, dir+"/d/sub", chubby.HandleOptions{Write: true})
 		if err := subAgain.Delete(ctx); err != nil || exists(dir+"/d/sub") {
 			t.Error(err)
@@ -136,7 +140,8 @@ func TestTenRules(t *testing.T) {
 		if _, err := d.Acquire(ctx, chubby.Exclusive); err != nil {
 			t.Error(err)
 		}
-		// 9. What is open can be locked, for reading and for writing. 10. What was locked is unlocked.
+		// 9. What is open can be locked, for reading and for writing. 10. What was locked is
+		//    unlocked.
 		a := openHandle(t, c, dir+"/d/perm", chubby.HandleOptions{Write: true})
 		b := openHandle(t, other, dir+"/d/perm", chubby.HandleOptions{Write: true})
 		for _, h := range []*chubby.Handle{a, b} {
@@ -167,6 +172,7 @@ func TestTenRules(t *testing.T) {
 }
 
 func TestHandleCalls(t *testing.T) {
+	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
 		ctx := within(t, time.Minute)
 		path := dir + "/f"
@@ -264,8 +270,10 @@ func TestHandleCalls(t *testing.T) {
 	})
 }
 
-// A handle travels as a text. The text is for one entry and one use, and nobody can make it but the cell.
+// A handle travels as a text. The text is for one entry and one use, and nobody can make it but the
+// cell.
 func TestHandleText(t *testing.T) {
+	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
 		ctx := within(t, time.Minute)
 		path := dir + "/a:b c%d"
@@ -292,7 +300,8 @@ func TestHandleText(t *testing.T) {
 		_, err = p.GetSequencer()
 		wantErr(t, "GetSequencer", err, chubby.ErrNotHeld)
 
-		// The digits of two files differ, and so do those of two uses. Whatever is changed, they fit no more.
+		// The digits of two files differ, and so do those of two uses. Whatever is changed, they
+		// fit no more.
 		reader := openHandle(t, c, path, chubby.HandleOptions{}).String()
 		sibling := openHandle(t, c, dir+"/n", chubby.HandleOptions{Create: true, Write: true}).String()
 		digits := func(s string) string { return s[strings.LastIndexByte(s, ':')+1:] }
@@ -332,6 +341,7 @@ func TestHandleText(t *testing.T) {
 
 // Poison ends calls in flight and gives the lock back, its Context first.
 func TestHandlePoison(t *testing.T) {
+	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
 		ctx := within(t, time.Minute)
 		o := chubby.HandleOptions{Create: true, Write: true, Ephemeral: true}
@@ -387,6 +397,7 @@ func TestHandlePoison(t *testing.T) {
 
 // After SetSequencer the handle is good for as long as that lock is held.
 func TestHandleSequencer(t *testing.T) {
+	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
 		ctx := within(t, time.Minute)
 		lock := openHandle(t, other, dir+"/lock", chubby.HandleOptions{Create: true, Write: true})
@@ -438,8 +449,10 @@ func TestHandleSequencer(t *testing.T) {
 	})
 }
 
-// A handle that waits for its entry's lock does not get it once the lock that it is tied to is gone.
+// A handle that waits for its entry's lock does not get it once the lock that it is tied to is
+// gone.
 func TestHandleSequencerWhileWaiting(t *testing.T) {
+	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
 		master := mustLock(t, other, dir+"/master")
 		h := openHandle(t, c, dir+"/data", chubby.HandleOptions{Create: true, Write: true})
@@ -480,6 +493,7 @@ func TestHandleSequencerWhileWaiting(t *testing.T) {
 
 // Events of a handle end with its entry.
 func TestHandleEvents(t *testing.T) {
+	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
 		ctx := within(t, time.Minute)
 		h := openHandle(t, c, dir+"/f", chubby.HandleOptions{Create: true, Write: true, ChangeACL: true})
@@ -521,6 +535,7 @@ func mustSetClient(t *testing.T, c *chubby.Client, path string) {
 
 // Handles outlive the cell leader, and end with their session.
 func TestHandleSurvivesLeader(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx := within(t, 10*time.Minute)
 		lead := cell.Leader()
@@ -580,6 +595,7 @@ func TestHandleSurvivesLeader(t *testing.T) {
 
 // A call that is cut off tells that it is uncertain, and what it left is taken back.
 func TestHandleUncertain(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Leader()
 		c := lead.Client

@@ -11,8 +11,9 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// The disk of a follower does not answer any more, as a network disk whose server is gone, and the program's log lies on it. The node
-// stops, and a program that waits for Done must learn of it, and be able to close the node.
+// The disk of a follower does not answer any more, as a network disk whose server is gone, and the
+// program's log lies on it. The node stops, and a program that waits for Done must learn of it, and
+// be able to close the node.
 func TestDoneWithHangingDisk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -52,9 +53,10 @@ func TestDoneWithHangingDisk(t *testing.T) {
 	})
 }
 
-// Nobody writes while the disk hangs, so that no write tells of it. What asks for the free space waits for ever all the same, and
-// Close must not.
+// Nobody writes while the disk hangs, so that no write tells of it. What asks for the free space
+// waits for ever all the same, and Close must not.
 func TestCloseWithSilentDisk(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		hanging, answers := make(chan struct{}), make(chan struct{})
 		cell := chubbytest.NewCell(t, 3, func(o *chubby.Options) {

@@ -61,9 +61,9 @@ func answerOf(err error, value string) lincheck.FileAnswer {
 	return lincheck.FileAnswer{Unknown: true, Missing: true} // certainly not done: not for the history
 }
 
-// TestHistory has callers on all nodes work on a few files while nodes are cut off, frozen and crashed, and checks that
-// what they saw can be put in one order. Calls that were certain not to happen are left out of it, so a history in which
-// they did would fail.
+// TestHistory has callers on all nodes work on a few files while nodes are cut off, frozen and
+// crashed, and checks that what they saw can be put in one order. Calls that were certain not to
+// happen are left out of it, so a history in which they did would fail.
 func TestHistory(t *testing.T) {
 	t.Parallel()
 	seeds := []uint64{1, 2}
@@ -164,7 +164,8 @@ func oneCall(h *history, n *chubby.Client, rng *rand.Rand, unique string) {
 	})
 }
 
-// faults does something to the cell every second or so, and always leaves a majority that can go on in the end.
+// faults does something to the cell every second or so, and always leaves a majority that can go on
+// in the end.
 func faults(ctx context.Context, cell *chubbytest.Cell, rng *rand.Rand) {
 	pause := func(d time.Duration) {
 		select {

@@ -10,11 +10,13 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/internal/test/iotrace"
 )
 
@@ -23,12 +25,14 @@ var ioStep = flag.Int("iostep", 0, "how many calls further TestIOErrors lets the
 // lifeFile is what the process looks for before each life of its node. There is no such file.
 const lifeFile = "life"
 
-// ioErrorDir is where the environment says that this process is the one whose calls fail, and ioErrorWant the error.
+// ioErrorDir is where the environment says that this process is the one whose calls fail, and
+// ioErrorWant the error.
 const ioErrorDir, ioErrorWant = "CHUBBY_IOERROR", "CHUBBY_IOERROR_WANT"
 
-// TestIOErrors has a process open a node, write, take a snapshot, close, and do it again, and lets its n-th call on a file
-// fail. Whatever n is, the node refuses or stops with that error, or lives with it; it opens again in the same process; and
-// in the end everything is there that was acknowledged. With -long n is every number there is, else a few.
+// TestIOErrors has a process open a node, write, take a snapshot, close, and do it again, and lets
+// its n-th call on a file fail. Whatever n is, the node refuses or stops with that error, or lives
+// with it; it opens again in the same process; and in the end everything is there that was
+// acknowledged. With -long n is every number there is, else a few.
 func TestIOErrors(t *testing.T) {
 	if dir := os.Getenv(ioErrorDir); dir != "" {
 		liveWithErrors(dir)
@@ -102,7 +106,8 @@ func TestIOErrors(t *testing.T) {
 	}
 }
 
-// TestReadOnlyDirectory takes the right to write away between two lives of a node: Open says so, and works when it is back.
+// TestReadOnlyDirectory takes the right to write away between two lives of a node: Open says so,
+// and works when it is back.
 func TestReadOnlyDirectory(t *testing.T) {
 	if testing.Short() {
 		t.Skip("a traced process")
@@ -126,8 +131,8 @@ func TestReadOnlyDirectory(t *testing.T) {
 	}
 }
 
-// runWithErrors runs liveWithErrors in a directory of its own, where calls fail with errno if fails says so, and looks at
-// what is left. It reports whether a node stopped or an Open was refused.
+// runWithErrors runs liveWithErrors in a directory of its own, where calls fail with errno if fails
+// says so, and looks at what is left. It reports whether a node stopped or an Open was refused.
 func runWithErrors(t *testing.T, dir string, errno syscall.Errno, fails func(i int, c *iotrace.Call) bool) (stopped bool, err error) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return false, err
@@ -188,13 +193,15 @@ func takesSpace(o iotrace.Op) bool {
 	return o == iotrace.Write || o == iotrace.Create || o == iotrace.Mkdir || o == iotrace.Link || o == iotrace.Truncate
 }
 
-// liveWithErrors is the process. It says on standard output what was acknowledged and what went wrong.
+// liveWithErrors is the process. It says on standard output what was acknowledged and what went
+// wrong.
 func liveWithErrors(dir string) {
 	say := func(word string, args ...any) { _, _ = os.Stdout.WriteString(word + " " + fmt.Sprint(args...)) }
 	var want int
 	_, _ = fmt.Sscan(os.Getenv(ioErrorWant), &want) // 0 without
 	judge := func(word string, err error) {
-		// By its text: some of bolt's errors do not say what they wrap. What the system says is never called damage.
+		// By its text: some of bolt's errors do not say what they wrap. What the system says is
+		// never called damage.
 		if want == 0 || !strings.Contains(err.Error(), syscall.Errno(want).Error()) || errors.Is(err, chubby.ErrCorrupt) {
 			say("wrong", word, " with ", err)
 		}
@@ -233,4 +240,75 @@ func liveWithErrors(dir string) {
 	}
 	say("end")
 	os.Exit(0)
+}
+
+// TestIOErrorInCell lets the disk of one member of three fail from its n-th write on, whatever that
+// is: an entry, a vote, a snapshot, a deletion. The node stops with that error or lives with it,
+// the others go on, and when the disk is mended all three have everything that was acknowledged.
+func TestIOErrorInCell(t *testing.T) {
+	t.Parallel()
+	step := 13
+	if *long {
+		step = 1
+	}
+	broken := errors.New("the disk is broken")
+	var stops, reached int
+	for n := 1; n <= 120; n += step {
+		// What a member does before each write; nil is nothing.
+		before := map[string]*atomic.Pointer[func()]{"n0": {}, "n1": {}, "n2": {}}
+		inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+			victim := cell.Index(cell.Leader())
+			if n%3 == 0 {
+				victim = others(3, victim)[0]
+			}
+			hook := before[fmt.Sprint("n", victim)]
+			var left atomic.Int64
+			left.Store(int64(n))
+			write := func(i int) {
+				mustSet(t, cell.Node(others(3, victim)[i%2]), fmt.Sprint("/", i%20), strings.Repeat(fmt.Sprint(i, ";"), 1500))
+			}
+			node := cell.Node(victim)
+			count := func() {
+				if left.Add(-1) == 0 {
+					cell.Break(victim, broken)
+				}
+			}
+			hook.Store(&count)
+			for i := range 40 {
+				write(i)
+			}
+			if left.Load() <= 0 {
+				reached++
+			}
+			select {
+			case <-node.Done():
+				stops++
+				if !errors.Is(node.Err(), broken) {
+					t.Errorf("write %d: the node stopped with %v", n, node.Err())
+				}
+			case <-time.After(10 * time.Second):
+			}
+			hook.Store(nil)
+			cell.Restart(victim)
+			write(40)
+			for i := range 3 {
+				for j := 21; j <= 40; j++ {
+					wantGet(t, cell.Node(i), fmt.Sprint("/", j%20), strings.Repeat(fmt.Sprint(j, ";"), 1500))
+				}
+			}
+		}, func(o *chubby.Options) {
+			o.MaxLogBytes = 64 << 10
+			id, storage := o.ID, o.Hooks.Storage
+			o.Hooks.Storage = func(op string) error {
+				if f := before[id].Load(); f != nil {
+					(*f)()
+				}
+				return storage(op)
+			}
+		})
+	}
+	t.Logf("%d errors, %d of them stopped the node", reached, stops)
+	if stops == 0 {
+		t.Error("no error did anything")
+	}
 }

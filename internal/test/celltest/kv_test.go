@@ -364,6 +364,7 @@ func TestBadInput(t *testing.T) {
 }
 
 func TestDoneContext(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Node(0)
 		mustSet(t, n, "/x", "x")
@@ -396,8 +397,9 @@ func TestDoneContext(t *testing.T) {
 	})
 }
 
-// Goal: no call panics for a nil context, function, reader or writer; each returns an error, and has done nothing. Method:
-// every method that takes a context is called without one, and with zeros for the rest.
+// Goal: no call panics for a nil context, function, reader or writer; each returns an error, and
+// has done nothing. Method: every method that takes a context is called without one, and with zeros
+// for the rest.
 func TestNilArguments(t *testing.T) {
 	n := openOne(t)
 	ctx := within(t, time.Minute)

@@ -1,8 +1,11 @@
 package celltest
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -10,8 +13,10 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// A new leader that has not heard from everybody yet waits with its answer to RemoveMember, instead of refusing it.
+// A new leader that has not heard from everybody yet waits with its answer to RemoveMember, instead
+// of refusing it.
 func TestRemoveAfterLeaderChange(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		old := cell.Index(cell.Leader())
 		next, late := others(3, old)[0], others(3, old)[1]
@@ -35,6 +40,7 @@ func TestRemoveAfterLeaderChange(t *testing.T) {
 
 // How long a member has been silent is known of one that never answered this leader, too.
 func TestSilenceUnderANewLeader(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		old := cell.Index(cell.Leader())
 		next, dead := others(3, old)[0], others(3, old)[1]
@@ -58,9 +64,10 @@ func TestSilenceUnderANewLeader(t *testing.T) {
 	})
 }
 
-// A member that was away while others were replaced does not know the candidate that could lead, and without its vote the
-// cell would have no leader though a majority is up.
+// A member that was away while others were replaced does not know the candidate that could lead,
+// and without its vote the cell would have no leader though a majority is up.
 func TestVoteForAStranger(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct{ voters, away int }{{3, 1}, {5, 2}} {
 		t.Run(fmt.Sprint(c.voters), func(t *testing.T) {
 			inBubble(t, c.voters, func(t *testing.T, cell *chubbytest.Cell) {
@@ -95,8 +102,8 @@ func TestVoteForAStranger(t *testing.T) {
 	}
 }
 
-// A leader that was cut off, replaced and removed learns it when it can reach one of the others, also if those have no
-// leader at first.
+// A leader that was cut off, replaced and removed learns it when it can reach one of the others,
+// also if those have no leader at first.
 func TestRemovedWhileCutOff(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -128,8 +135,9 @@ func TestRemovedWhileCutOff(t *testing.T) {
 	})
 }
 
-// Nodes that listen on all interfaces say the same of where they are. A member must tell them apart all the same: else it
-// votes for whoever asks while it has a leader, and for two of them in one term.
+// Nodes that listen on all interfaces say the same of where they are. A member must tell them apart
+// all the same: else it votes for whoever asks while it has a leader, and for two of them in one
+// term.
 func TestSameAddress(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -148,4 +156,71 @@ func TestSameAddress(t *testing.T) {
 			t.Errorf("the term went from %d to %d: the third node voted although it had a leader", term, now)
 		}
 	}, func(o *chubby.Options) { o.Advertise = "[::]:1" })
+}
+
+// A leader is cut off with entries on their way. The others write snapshots at the start of the
+// next term, which takes them a while, and many writes go on meanwhile. When the old leader comes
+// back, it must catch up.
+func TestDeposedLeaderAfterSlowSnapshot(t *testing.T) {
+	t.Parallel()
+	var slow atomic.Bool
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		old := cell.Leader()
+		time.Sleep(5 * time.Second) // until its duties at the start of a term are done
+		for i := range 20 {
+			mustSet(t, old, fmt.Sprint("/before", i), "")
+		}
+		rest := others(3, cell.Index(old))
+		cell.Partition([]int{cell.Index(old)}, rest)
+		var lost sync.WaitGroup
+		for i := range 8 {
+			lost.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+				defer cancel()
+				_, _ = old.Set(ctx, fmt.Sprint("/lost", i), nil)
+			})
+			time.Sleep(time.Millisecond) // each in an entry of its own, as far as they may be
+		}
+		next, third := cell.Node(rest[0]), cell.Node(rest[1])
+		for next.Status().Role != chubby.RoleLeader {
+			next, third = third, next
+			time.Sleep(time.Millisecond)
+		}
+		if err := next.WaitReady(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		slow.Store(true)
+		snapshots := make(chan error, 2)
+		for _, n := range []*chubby.Node{next, third} {
+			go func() { snapshots <- n.Snapshot(t.Context()) }()
+		}
+		time.Sleep(time.Millisecond) // they have begun
+		for i := range 400 {
+			mustSet(t, next, fmt.Sprint("/new", i), "")
+		}
+		if err := errors.Join(<-snapshots, <-snapshots); err != nil {
+			t.Fatal(err)
+		}
+		slow.Store(false)
+		lost.Wait()
+		if err := next.TransferLeadership(t.Context(), third.Status().ID); err != nil {
+			t.Fatal(err)
+		}
+		cell.Delay(time.Millisecond, 2*time.Millisecond)
+		cell.Heal()
+		time.Sleep(10 * time.Second)
+		if got, want := memberOf(old).Root().Index(), memberOf(next).Root().Index(); got != want {
+			stats := memberOf(old).Raft().Stats()
+			t.Errorf("10 s after it came back, the old leader has applied %d of %d entries; raft's log there ends at %s, its last snapshot at %s",
+				got, want, stats["last_log_index"], stats["last_snapshot_index"])
+		}
+	}, func(o *chubby.Options) {
+		inner := o.Hooks.Storage
+		o.Hooks.Storage = func(op string) error {
+			if op == "snapshot" && slow.Load() {
+				time.Sleep(2 * time.Second)
+			}
+			return inner(op)
+		}
+	})
 }

@@ -20,7 +20,8 @@ const next = command.ProbeLevel
 
 var beyond = fmt.Sprint("feature level ", next)
 
-// wantStopped waits until a node has stopped because the cell is beyond it, and tells the cell under test that this is right.
+// wantStopped waits until a node has stopped because the cell is beyond it, and tells the cell
+// under test that this is right.
 func wantStopped(t *testing.T, cell *chubbytest.Cell, i int) {
 	t.Helper()
 	n := cell.Node(i)
@@ -35,10 +36,12 @@ func wantStopped(t *testing.T, cell *chubbytest.Cell, i int) {
 	cell.Break(i, n.Err())
 }
 
-// A cell of two releases, upgraded one node after the other. Commands of the new level are refused, on every node, until
-// the last member has the new release, and while one is down. Then all use them. A node that goes back to the old release
-// stops, and says why; so does one of the old release that is taken in.
+// A cell of two releases, upgraded one node after the other. Commands of the new level are refused,
+// on every node, until the last member has the new release, and while one is down. Then all use
+// them. A node that goes back to the old release stops, and says why; so does one of the old
+// release that is taken in.
 func TestLevels(t *testing.T) {
+	t.Parallel()
 	levels := map[string]uint32{}
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		wantLevel := func(want uint32) {
@@ -96,9 +99,11 @@ func TestLevels(t *testing.T) {
 	}, func(o *chubby.Options) { o.Hooks.Level = levels[o.ID] })
 }
 
-// Goal: a node that meets a command which it does not know stops, by itself and with the reason, and applies nothing more;
-// those that know it go on. Method: the command is brought into the log of a mixed cell past the rule.
+// Goal: a node that meets a command which it does not know stops, by itself and with the reason,
+// and applies nothing more; those that know it go on. Method: the command is brought into the log
+// of a mixed cell past the rule.
 func TestUnknownCommandStops(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
 		for cell.Leader() == cell.Node(2) {
@@ -124,6 +129,7 @@ func TestUnknownCommandStops(t *testing.T) {
 
 // A snapshot of a level beyond its own keeps a node from opening.
 func TestNewerSnapshot(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, _ *chubbytest.Cell) {
 		disk := new(hook.Disk)
 		n := openNode(t, chubby.Options{Hooks: &hook.Hooks{Disk: disk, Level: next}})
@@ -147,9 +153,10 @@ func TestNewerSnapshot(t *testing.T) {
 	})
 }
 
-// A node that was started again has not caught up yet when its first callers come. What the cell has known for long is no
-// reason to refuse them.
+// A node that was started again has not caught up yet when its first callers come. What the cell
+// has known for long is no reason to refuse them.
 func TestLevelIsKnownAfterRestart(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		long := "/" + strings.Repeat("x", 300) // a name that needs the second level
 		mustSet(t, cell.Leader(), long, "x")

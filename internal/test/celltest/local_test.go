@@ -25,16 +25,18 @@ func inLocal(t *testing.T, f func(t *testing.T, cell *chubbytest.Cell, leader, n
 	}, local)
 }
 
-// Whatever changes an entry, and whoever does it, a member that answers from memory shows it with its next Get or Stat.
+// Whatever changes an entry, and whoever does it, a member that answers from memory shows it with
+// its next Get or Stat.
 func TestLocalSeesEveryChange(t *testing.T) {
 	inLocal(t, func(t *testing.T, cell *chubbytest.Cell, leader, n *chubby.Node) {
 		seesEveryChange(t, leader, n.Client, cell.Dial())
 	})
 }
 
-// TestLocalHistory has callers on all members, at times one of them without a vote, read a few files from their members' memory
-// and write them now and then, while members are cut off, stopped, crashed and sent snapshots, leaders change, in peace and not,
-// and clocks run up to 1 % fast or slow. Everything must fit into one order.
+// TestLocalHistory has callers on all members, at times one of them without a vote, read a few
+// files from their members' memory and write them now and then, while members are cut off, stopped,
+// crashed and sent snapshots, leaders change, in peace and not, and clocks run up to 1 % fast or
+// slow. Everything must fit into one order.
 func TestLocalHistory(t *testing.T) {
 	t.Parallel()
 	readingFromMemory(t, 1000, func(t *testing.T, h *history, hits *atomic.Int64, seed uint64) {
@@ -91,7 +93,8 @@ func runLocalHistory(t *testing.T, h *history, hits *atomic.Int64, seed uint64, 
 	wg.Wait()
 }
 
-// localFaults is cacheFaults for members, most of all for the one that leads. Nobody's clock stands: no lease holds against that.
+// localFaults is cacheFaults for members, most of all for the one that leads. Nobody's clock
+// stands: no lease holds against that.
 func localFaults(ctx context.Context, cell *chubbytest.Cell, members int, rng *rand.Rand) {
 	for ctx.Err() == nil {
 		i := rng.IntN(members)

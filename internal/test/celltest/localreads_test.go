@@ -14,8 +14,9 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// reading has nodes read one file on and on, each time with so little patience that only memory can answer, and fails if one of
-// them shows what was before a write that had been acknowledged when it was asked.
+// reading has nodes read one file on and on, each time with so short a timeout that only memory can
+// answer, and fails if one of them shows what was before a write that had been acknowledged when it
+// was asked.
 type reading struct {
 	t     *testing.T
 	acked atomic.Int64
@@ -49,8 +50,9 @@ func (r *reading) write(n *chubby.Node, value int64) {
 	r.acked.Store(value)
 }
 
-// Whoever is cut off reads from memory no longer than until somebody else can have written. The others are quick to elect: by
-// their heartbeat they would have a new leader long before the old one's lease is over. Clocks run as differently as they may.
+// Whoever is cut off reads from memory no longer than until somebody else can have written. The
+// others are quick to elect: by their heartbeat they would have a new leader long before the old
+// one's lease is over. Clocks run as differently as they may.
 func TestLocalReadsEnd(t *testing.T) {
 	t.Parallel()
 	quick := func(o *chubby.Options) {
@@ -135,9 +137,10 @@ func TestLocalReadsEnd(t *testing.T) {
 	}
 }
 
-// The only voter of a cell elects itself as soon as it is started again. A member that has no vote may still read by the lease of
-// its last term.
+// The only voter of a cell elects itself as soon as it is started again. A member that has no vote
+// may still read by the lease of its last term.
 func TestLocalReadsBesideOneVoter(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		i := cell.Add(func(o *chubby.Options) { o.Nonvoter = true })
 		cell.Skew(i, -10_000)
@@ -174,6 +177,7 @@ func TestLocalReadsBesideOneVoter(t *testing.T) {
 
 // The same voter has removed the member a moment ago, which does not know it.
 func TestLocalReadsAfterRemoval(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		i := cell.Add(func(o *chubby.Options) { o.Nonvoter = true })
 		gone := cell.Node(i)

@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/level"
 )
 
-// writeTime is how long the leader takes to write path while n is cut off. A member that keeps it costs its lease, which is known
-// by its end; else it is next to nothing.
+// writeTime is how long the leader takes to write path while n is cut off. A member that keeps it
+// costs its lease, which is known by its end; else it is next to nothing.
 func writeTime(t *testing.T, cell *chubbytest.Cell, leader, n *chubby.Node, path string) time.Duration {
 	t.Helper()
 	cut := cell.Index(n)
@@ -37,8 +37,8 @@ func get(t *testing.T, n *chubby.Node, path string) {
 	}
 }
 
-// Writers wait for a member that is gone, at most 0.2 s, if it keeps the entry, and only then: not after one read, nor after two
-// with a change between them, nor when the last read was a while ago.
+// Writers wait for a member that is gone, at most 0.2 s, if it keeps the entry, and only then: not
+// after one read, nor after two with a change between them, nor when the last read was a while ago.
 func TestLocalCost(t *testing.T) {
 	inLocal(t, func(t *testing.T, cell *chubbytest.Cell, leader, n *chubby.Node) {
 		for _, tt := range []struct {
@@ -71,7 +71,8 @@ func TestLocalCost(t *testing.T) {
 	})
 }
 
-// Who reads on and on never waits: its lease is renewed in time, however slow the network is within reason.
+// Who reads on and on never waits: its lease is renewed in time, however slow the network is within
+// reason.
 func TestLocalReadsOn(t *testing.T) {
 	inLocal(t, func(t *testing.T, cell *chubbytest.Cell, leader, n *chubby.Node) {
 		mustSet(t, leader, "/f", "x")
@@ -133,9 +134,10 @@ func TestLocalFollowsRights(t *testing.T) {
 	})
 }
 
-// In a cell with a member of an older release nobody asks for what that may not know. Reads go on as before, and from memory once
-// all have the release.
+// In a cell with a member of an older release nobody asks for what that may not know. Reads go on
+// as before, and from memory once all have the release.
 func TestLocalReadsNeedLevel(t *testing.T) {
+	t.Parallel()
 	old := true
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
@@ -161,8 +163,8 @@ func TestLocalReadsNeedLevel(t *testing.T) {
 	})
 }
 
-// A member that has lost the others answers from memory until its lease ends, and no write of what it keeps is acknowledged
-// before that, by clocks as different as they may be.
+// A member that has lost the others answers from memory until its lease ends, and no write of what
+// it keeps is acknowledged before that, by clocks as different as they may be.
 func TestLocalOfLostMember(t *testing.T) {
 	inLocal(t, func(t *testing.T, cell *chubbytest.Cell, leader, n *chubby.Node) {
 		lost := cell.Index(n)

@@ -33,6 +33,7 @@ func mustUnlock(t *testing.T, l *chubby.Lock) {
 }
 
 func TestLock(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		a, b := cell.Node(0), cell.Node(1)
 		l := mustLock(t, a, "/svc/primary")
@@ -99,6 +100,7 @@ func TestLock(t *testing.T) {
 
 // Waiting calls are served in order, across nodes, and a Lock call that was given up is not served.
 func TestLockQueue(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		l := mustLock(t, cell.Node(0), "/q")
 		var order []int
@@ -143,6 +145,7 @@ func TestLockQueue(t *testing.T) {
 }
 
 func TestSharedLocks(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		r1, err := cell.Node(0).RLock(t.Context(), "/s")
 		if err != nil {
@@ -183,6 +186,7 @@ func TestSharedLocks(t *testing.T) {
 
 // A Lock call whose ctx ends, whatever became of its command, leaves nothing behind.
 func TestLockGivenUp(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
 		for i := range 40 {
@@ -242,6 +246,7 @@ func TestLockLostByPartition(t *testing.T) {
 
 // A frozen holder believes in its lock; the fence does not.
 func TestFrozenHolder(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		l := mustLock(t, cell.Node(0), "/f")
 		cell.Pause(0)
@@ -290,8 +295,10 @@ func TestFailoverLosesNoLock(t *testing.T) {
 	}, calm)
 }
 
-// Jeopardy ends the context for good; a session saved in its grace period still has the lock, with a new context.
+// Jeopardy ends the context for good; a session saved in its grace period still has the lock, with
+// a new context.
 func TestJeopardy(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		s, err := cell.Node(0).NewSession(t.Context(), chubby.SessionOptions{Name: "worker"})
 		if err != nil {
@@ -335,6 +342,7 @@ func TestJeopardy(t *testing.T) {
 }
 
 func TestLockDelay(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		l := mustLock(t, cell.Node(0), "/d", chubby.LockDelay(time.Minute))
 		mustUnlock(t, l)
@@ -365,6 +373,7 @@ func TestLockDelay(t *testing.T) {
 }
 
 func TestWithLock(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		boom := errors.New("boom")
 		if err := cell.Node(0).WithLock(t.Context(), "/w", func(context.Context, *chubby.Lock) error { return boom }); err != boom {
@@ -380,7 +389,8 @@ func TestWithLock(t *testing.T) {
 			t.Errorf("lost meanwhile: %v", err)
 		}
 		mustUnlock(t, mustLock(t, cell.Node(1), "/w"))
-		// fn may unlock by itself, with the context that ends by that, and wait for the cell's answer.
+		// fn may unlock by itself, with the context that ends by that, and wait for the cell's
+		// answer.
 		err = cell.Node(0).WithLock(t.Context(), "/w", func(ctx context.Context, l *chubby.Lock) error {
 			ctx, cancel := context.WithTimeout(ctx, time.Minute)
 			defer cancel()
@@ -408,6 +418,7 @@ func TestWithLock(t *testing.T) {
 }
 
 func TestElection(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		if _, err := cell.Node(0).Leader(t.Context(), "/e"); !errors.Is(err, chubby.ErrNoLeader) {
 			t.Errorf("Leader of nobody: %v", err)
@@ -471,6 +482,7 @@ func TestKeepAliveIsNotInTheLog(t *testing.T) {
 
 // A call that waits does not use up its session: everything else goes on, and its Unlock above all.
 func TestWaitersDoNotFillTheWindow(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Node(0)
 		l := mustLock(t, n, "/l")
@@ -508,8 +520,10 @@ func TestWaitersDoNotFillTheWindow(t *testing.T) {
 	})
 }
 
-// A campaign whose value cannot be written when its turn comes is told so, and the next one gets its turn.
+// A campaign whose value cannot be written when its turn comes is told so, and the next one gets
+// its turn.
 func TestCampaignRefused(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		l := mustLock(t, cell.Node(0), "/c")
 		errs := make(chan error, 1)
@@ -589,7 +603,8 @@ func TestLockInfo(t *testing.T) {
 	})
 }
 
-// Two Lock calls of one session exclude each other like those of two, and each Unlock is of its own grant.
+// Two Lock calls of one session exclude each other like those of two, and each Unlock is of its own
+// grant.
 func TestCallsOfOneSessionExclude(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -629,9 +644,10 @@ func TestCallsOfOneSessionExclude(t *testing.T) {
 	})
 }
 
-// The grant and the end of the waiter's ctx meet at every distance, to within a microsecond: the call either has the lock
-// or leaves nothing, and the next one does not wait.
+// The grant and the end of the waiter's ctx meet at every distance, to within a microsecond: the
+// call either has the lock or leaves nothing, and the next one does not wait.
 func TestCancelMeetsGrant(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
 		cell.Delay(0, 20*time.Microsecond)
@@ -669,8 +685,9 @@ func TestCancelMeetsGrant(t *testing.T) {
 	})
 }
 
-// The lock of a holder that is gone is granted elsewhere when its lease, the margin and its delay are over: no sooner, and
-// hardly later. A change of the cell leader meanwhile costs one full lease.
+// The lock of a holder that is gone is granted elsewhere when its lease, the margin and its delay
+// are over: no sooner, and hardly later. A change of the cell leader meanwhile costs one full
+// lease.
 func TestHolderLost(t *testing.T) {
 	t.Parallel()
 	const lease, delay = 12 * time.Second, 7 * time.Second
@@ -720,7 +737,8 @@ func TestHolderLost(t *testing.T) {
 	}
 }
 
-// Changes of the cell leader that are shorter than the lease lose no session and no lock, however many they are.
+// Changes of the cell leader that are shorter than the lease lose no session and no lock, however
+// many they are.
 func TestLeaderChangesLoseNothing(t *testing.T) {
 	t.Parallel()
 	rounds := 25
@@ -777,8 +795,10 @@ func TestLeaderChangesLoseNothing(t *testing.T) {
 	})
 }
 
-// A second caller of Close waits for the first: were the node stopped under its good-bye, others would wait for its lease.
+// A second caller of Close waits for the first: were the node stopped under its good-bye, others
+// would wait for its lease.
 func TestClosingTwiceFreesLocks(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		follower := others(3, cell.Index(cell.Leader()))[0]
 		n := cell.Node(follower)

@@ -12,10 +12,11 @@ import (
 	"github.com/chubbygo/chubby/fence"
 )
 
-// Exact schedules of faults around locks, each for one rule that a shorter implementation would break.
+// Exact schedules of faults around locks, each for one rule that a shorter implementation would
+// break.
 
-// With clocks that are wrong by all that is allowed, in every combination, an isolated holder knows before the lock goes
-// to another, and the lock goes to another within the bound.
+// With clocks that are wrong by all that is allowed, in every combination, an isolated holder knows
+// before the lock goes to another, and the lock goes to another within the bound.
 func TestClockRates(t *testing.T) {
 	t.Parallel()
 	const lease, most = 12 * time.Second, 10_000
@@ -53,9 +54,10 @@ func TestClockRates(t *testing.T) {
 	})
 }
 
-// A leader that was deposed and does not know it renews nothing, not even its own sessions: raft's goroutine that would
-// step down hangs in a write to the disk, and everything else goes on.
+// A leader that was deposed and does not know it renews nothing, not even its own sessions: raft's
+// goroutine that would step down hangs in a write to the disk, and everything else goes on.
 func TestDeposedLeaderRenewsNothing(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		old := cell.Index(cell.Leader())
 		l := mustLock(t, cell.Node(old), "/d")
@@ -82,9 +84,10 @@ func TestDeposedLeaderRenewsNothing(t *testing.T) {
 	})
 }
 
-// Once the leader has offered to end a session it does not renew it, though a KeepAlive comes and the entry waits long
-// for a majority: here until the disks of both followers write again.
+// Once the leader has offered to end a session it does not renew it, though a KeepAlive comes and
+// the entry waits long for a majority: here until the disks of both followers write again.
 func TestNoRenewalAfterExpiryWasOffered(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Index(cell.Leader())
 		rest := others(3, leader)
@@ -109,9 +112,11 @@ func TestNoRenewalAfterExpiryWasOffered(t *testing.T) {
 	})
 }
 
-// Unlock whose answer is lost goes on in the background, under another number. Both copies are executed, and the second
-// finds that its grant is over: it frees neither the lock nor the next in the queue.
+// Unlock whose answer is lost goes on in the background, under another number. Both copies are
+// executed, and the second finds that its grant is over: it frees neither the lock nor the next in
+// the queue.
 func TestUnlockTwiceFreesOnce(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Index(cell.Leader())
 		rest := others(3, leader)
@@ -151,9 +156,10 @@ func TestUnlockTwiceFreesOnce(t *testing.T) {
 	})
 }
 
-// A process that is stopped while its clock goes on has lost its lock when it goes on: whoever asks is told so, before
-// any timer has run.
+// A process that is stopped while its clock goes on has lost its lock when it goes on: whoever asks
+// is told so, before any timer has run.
 func TestStoppedHolderKnows(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		l := mustLock(t, cell.Node(0), "/s")
 		ctx := l.Context()
@@ -170,8 +176,10 @@ func TestStoppedHolderKnows(t *testing.T) {
 	})
 }
 
-// A waiter that gives up leaves the queue, wherever it stands in it, and the next one gets its turn.
+// A waiter that gives up leaves the queue, wherever it stands in it, and the next one gets its
+// turn.
 func TestGivenUpWaiterLeaves(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		l := mustLock(t, cell.Node(0), "/g")
 		for i := range 3 {
@@ -192,8 +200,10 @@ func TestGivenUpWaiterLeaves(t *testing.T) {
 	})
 }
 
-// A lock call whose answer is lost may have been granted. It returns the error of its ctx alone, and gives back what it got.
+// A lock call whose answer is lost may have been granted. It returns the error of its ctx alone,
+// and gives back what it got.
 func TestDoubtfulLockIsWithdrawn(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Index(cell.Leader())
 		caller := others(3, leader)[0]
@@ -215,9 +225,10 @@ func TestDoubtfulLockIsWithdrawn(t *testing.T) {
 	})
 }
 
-// Generations of one path grow for ever: over deletion of the file at the path and of the lock that nobody needs any
-// more, over snapshots, and over restarts.
+// Generations of one path grow for ever: over deletion of the file at the path and of the lock that
+// nobody needs any more, over snapshots, and over restarts.
 func TestGenerationsGrow(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		var last chubby.Sequencer
 		var value [4 << 10]byte
@@ -269,10 +280,12 @@ func (r *resource) write(s chubby.Sequencer) {
 	r.newest = s
 }
 
-// A holder that is frozen with its clock, in the moment between asking whether it holds the lock and writing, is
-// replaced and knows nothing. No lock service can help: with a fence at the resource its write is refused; without one
-// it is taken, in this very schedule, which is why the run without it must fail.
+// A holder that is frozen with its clock, in the moment between asking whether it holds the lock
+// and writing, is replaced and knows nothing. No lock service can help: with a fence at the
+// resource its write is refused; without one it is taken, in this very schedule, which is why the
+// run without it must fail.
 func TestOnlyTheFenceSpeaks(t *testing.T) {
+	t.Parallel()
 	const rounds = 3
 	for _, guard := range []*fence.Guard{nil, new(fence.Guard)} {
 		t.Run(fmt.Sprintf("fence=%v", guard != nil), func(t *testing.T) {

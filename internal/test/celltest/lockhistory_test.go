@@ -18,9 +18,10 @@ import (
 	"github.com/chubbygo/chubby/internal/test/lincheck"
 )
 
-// TestHistoryOfLocks has callers on all nodes take locks, write files under their sequencers, old ones too, and look at
-// both, under the faults of TestSchedules, and checks that what they saw can be put in one order. A holder counts as such
-// for as long as its context is seen alive; so two at a time would not fit, and neither would an answer that denies one.
+// TestHistoryOfLocks has callers on all nodes take locks, write files under their sequencers, old
+// ones too, and look at both, under the faults of TestSchedules, and checks that what they saw can
+// be put in one order. A holder counts as such for as long as its context is seen alive; so two at
+// a time would not fit, and neither would an answer that denies one.
 func TestHistoryOfLocks(t *testing.T) {
 	t.Parallel()
 	seeds, length := []uint64{1, 2}, 30*time.Second
@@ -124,8 +125,8 @@ func (h *lockHistory) run(t *testing.T, length time.Duration, dialled int) {
 				var s *chubby.Session
 				for n := 0; ctx.Err() == nil; n++ {
 					if s == nil || s.Err() != nil {
-						// Of its own: a lock call of the default session is repeated in a new one when that ends, and may have
-						// held the lock in the old one, unseen.
+						// Of its own: a lock call of the default session is repeated in a new one
+						// when that ends, and may have held the lock in the old one, unseen.
 						s, _ = h.client(i).NewSession(ctx, chubby.SessionOptions{}) // nil while the node is down
 					}
 					if s != nil {
@@ -216,8 +217,8 @@ func (h *lockHistory) put(ctx context.Context, n *chubby.Client, s chubby.Sequen
 	h.add(start, end, lincheck.LockCall{Path: s.Path, Op: lincheck.FencedPut, Generation: s.Generation, New: value}, a)
 }
 
-// hold takes a lock and acts under it. What it records of the holding is what a holder may rely on: that the lock was held
-// whenever it saw its context alive.
+// hold takes a lock and acts under it. What it records of the holding is what a holder may rely on:
+// that the lock was held whenever it saw its context alive.
 func (h *lockHistory) hold(ctx context.Context, rng *rand.Rand, node int, n *chubby.Client, s *chubby.Session, path, unique string) {
 	c := lincheck.LockCall{Path: path, Op: lincheck.Acquire, Shared: rng.IntN(3) == 0}
 	lock := s.Lock
@@ -267,9 +268,9 @@ func (h *lockHistory) hold(ctx context.Context, rng *rand.Rand, node int, n *chu
 	if !look() {
 		h.add(alive+1, alive+2, lose, lincheck.LockAnswer{})
 	}
-	patience, cancel := context.WithTimeout(context.Background(), upTo(rng, 5*time.Second))
+	bounded, cancel := context.WithTimeout(context.Background(), upTo(rng, 5*time.Second))
 	defer cancel()
-	err = l.Unlock(patience)
+	err = l.Unlock(bounded)
 	c.Op = lincheck.Release
 	switch {
 	case err == nil:

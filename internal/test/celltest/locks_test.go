@@ -25,8 +25,10 @@ func locksOf(t *testing.T, c *chubby.Client, prefix string) (paths []string) {
 	return paths
 }
 
-// Goal: Locks gives each lock that is held or awaited at and below its prefix once, in order, in however many parts.
+// Goal: Locks gives each lock that is held or awaited at and below its prefix once, in order, in
+// however many parts.
 func TestLocks(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx := within(t, 10*time.Minute)
 		n, dialled := cell.Leader(), cell.Dial()
@@ -69,8 +71,8 @@ func TestLocks(t *testing.T) {
 	})
 }
 
-// Goal: who waits can say how many are ahead, who holds the lock, and for how long; a member that has just started says that it may
-// be longer, and never that it is shorter.
+// Goal: who waits can say how many are ahead, who holds the lock, and for how long; a member that
+// has just started says that it may be longer, and never that it is shorter.
 func TestLockInfoTells(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -128,6 +130,7 @@ func TestLockInfoTells(t *testing.T) {
 
 // Lists keep locks out of Locks that the caller may not read.
 func TestLocksOfOthers(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx := within(t, 10*time.Minute)
 		n, user := cell.Leader(), cell.Dial()

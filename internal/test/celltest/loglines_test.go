@@ -68,9 +68,10 @@ func (j *journals) tells(t *testing.T, what, id string, want ...string) {
 	}
 }
 
-// The lines of a failover tell who was lost, who leads now, and how many may still be lost; no others come between them. They
-// are as many when the leader hands over, less its silence.
+// The lines of a failover tell who was lost, who leads now, and how many may still be lost; no
+// others come between them. They are as many when the leader hands over, less its silence.
 func TestLogOfFailover(t *testing.T) {
+	t.Parallel()
 	var logs journals
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		time.Sleep(5 * time.Second)
@@ -110,7 +111,8 @@ func TestLogOfFailover(t *testing.T) {
 	}, logs.options)
 }
 
-// A member that is down for an hour is worth a few lines, at the leader and nowhere else, and a cell without a majority too.
+// A member that is down for an hour is worth a few lines, at the leader and nowhere else, and a
+// cell without a majority too.
 func TestLogOfAnHour(t *testing.T) {
 	t.Parallel()
 	var logs journals
@@ -147,6 +149,7 @@ func TestLogOfAnHour(t *testing.T) {
 
 // Whose session ran out, what it held, and who has that now.
 func TestLogOfExpiredHolder(t *testing.T) {
+	t.Parallel()
 	var logs journals
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Index(cell.Leader())
@@ -189,8 +192,10 @@ func TestLogOfExpiredHolder(t *testing.T) {
 	}, logs.options)
 }
 
-// Who leads an application and is cut off tells that, who waits tells for whom, and who is back in time tells that too.
+// Who leads an application and is cut off tells that, who waits tells for whom, and who is back in
+// time tells that too.
 func TestLogOfLostLock(t *testing.T) {
+	t.Parallel()
 	var logs journals
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		cut := others(3, cell.Index(cell.Leader()))
@@ -247,8 +252,10 @@ func TestLogOfLostLock(t *testing.T) {
 	}, logs.options)
 }
 
-// A disk is lost: the leader tells who is silent, that a fresh one waits and for what, who replaced it, and when all is well again.
+// A disk is lost: the leader tells who is silent, that a fresh one waits and for what, who replaced
+// it, and when all is well again.
 func TestLogOfReplacement(t *testing.T) {
+	t.Parallel()
 	var logs journals
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		time.Sleep(5 * time.Second)
@@ -275,8 +282,10 @@ func TestLogOfReplacement(t *testing.T) {
 	}, logs.options, func(o *chubby.Options) { o.AutoReplace = 20 * time.Second })
 }
 
-// A member that waits for the others names them at once, after 1 and 10 minutes and each hour: silence costs whoever looks an hour.
+// A member that waits for the others names them at once, after 1 and 10 minutes and each hour:
+// silence costs whoever looks an hour.
 func TestLogOfWaiting(t *testing.T) {
+	t.Parallel()
 	var logs journals
 	synctest.Test(t, func(t *testing.T) {
 		o := chubby.Options{
@@ -303,8 +312,10 @@ func TestLogOfWaiting(t *testing.T) {
 	})
 }
 
-// Listen has another port than Peers, so nobody finds this node. Only the node itself can know that, and it says so.
+// Listen has another port than Peers, so nobody finds this node. Only the node itself can know
+// that, and it says so.
 func TestLogOfAWrongPort(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		listen, advertise string
 		wrong             bool

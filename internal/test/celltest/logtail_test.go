@@ -11,9 +11,10 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// TestLeadersDiskCounts has a write reach one follower of two and the memory of the leader, whose disk then loses it. It
-// was never on a majority of disks, so nobody may have believed in it.
+// TestLeadersDiskCounts has a write reach one follower of two and the memory of the leader, whose
+// disk then loses it. It was never on a majority of disks, so nobody may have believed in it.
 func TestLeadersDiskCounts(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
 		ctx := t.Context()
@@ -66,8 +67,10 @@ func TestLeadersDiskCounts(t *testing.T) {
 	})
 }
 
-// TestSlowDiskBesideOthers has every disk take a while: the leader's must work beside those of its followers.
+// TestSlowDiskBesideOthers has every disk take a while: the leader's must work beside those of its
+// followers.
 func TestSlowDiskBesideOthers(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const flush = 10 * time.Millisecond
 		cell := chubbytest.NewCell(t, 3, func(o *chubby.Options) {

@@ -36,8 +36,10 @@ func wantBetween(t *testing.T, what string, d, lo, hi time.Duration) {
 	}
 }
 
-// At the end of its MaxHold the holder knows, to the moment, and the next has the lock at once: its holder gives it back.
+// At the end of its MaxHold the holder knows, to the moment, and the next has the lock at once: its
+// holder gives it back.
 func TestMaxHold(t *testing.T) {
+	t.Parallel()
 	const hold = 5 * time.Second
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		l := mustLock(t, cell.Node(0), "/m", chubby.MaxHold(hold))
@@ -74,6 +76,7 @@ func TestMaxHold(t *testing.T) {
 
 // Nobody looks at this lock: the keeper notices.
 func TestMaxHoldTellsByItself(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		l := mustLock(t, cell.Node(0), "/m", chubby.MaxHold(time.Second))
 		start := time.Now()
@@ -85,8 +88,8 @@ func TestMaxHoldTellsByItself(t *testing.T) {
 
 func longLease(o *chubby.Options) { o.SessionLease = time.Minute }
 
-// A holder that cannot be reached knows in time; the cell counts by itself, longer than the holder, and does not wait for
-// the session's end.
+// A holder that cannot be reached knows in time; the cell counts by itself, longer than the holder,
+// and does not wait for the session's end.
 func TestMaxHoldOfUnreachableHolder(t *testing.T) {
 	const hold = 30 * time.Second
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -111,8 +114,10 @@ func TestMaxHoldOfUnreachableHolder(t *testing.T) {
 	}, longLease)
 }
 
-// A new cell leader has not heard of the grant. The next KeepAlive tells it, and it counts from there.
+// A new cell leader has not heard of the grant. The next KeepAlive tells it, and it counts from
+// there.
 func TestMaxHoldOverLeaderChange(t *testing.T) {
+	t.Parallel()
 	const hold = 50 * time.Second
 	inBubble(t, 5, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Index(cell.Leader())
@@ -130,15 +135,17 @@ func TestMaxHoldOverLeaderChange(t *testing.T) {
 		if l.Context().Err() == nil {
 			t.Error("two holders")
 		}
-		// Its session would end 66.6 s after its last KeepAlive, which left 10 s before the cut at the earliest.
+		// Its session would end 66.6 s after its last KeepAlive, which left 10 s before the cut at
+		// the earliest.
 		wantBetween(t, "granted", at.Sub(start), hold+hold/100+hold/10, 20*time.Second+hold+hold/100+hold/10+time.Second)
 		mustUnlock(t, next)
 	}, longLease)
 }
 
-// No cell leader has heard of the grant until its time is over: what the cell cannot count the holder gives back when it
-// can, and nobody waits for the end of its session.
+// No cell leader has heard of the grant until its time is over: what the cell cannot count the
+// holder gives back when it can, and nobody waits for the end of its session.
 func TestMaxHoldUnacknowledged(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		l := mustLock(t, cell.Node(0), "/m", chubby.MaxHold(2*time.Second))
 		start := time.Now()
@@ -162,6 +169,7 @@ func TestMaxHoldUnacknowledged(t *testing.T) {
 
 // A holder that was frozen with its clock learns from the cell that its time was over.
 func TestMaxHoldOfFrozenHolder(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Index(cell.Leader())
 		holder, other := others(3, leader)[0], others(3, leader)[1]
@@ -190,6 +198,7 @@ func TestMaxHoldOfFrozenHolder(t *testing.T) {
 
 // Every call that takes the option keeps it.
 func TestMaxHoldOfEveryCall(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Node(0)
 		s, err := n.NewSession(t.Context(), chubby.SessionOptions{})
@@ -246,6 +255,7 @@ func TestMaxHoldOfEveryCall(t *testing.T) {
 }
 
 func TestMaxHoldOptions(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		for _, d := range []time.Duration{-time.Second, 0, time.Microsecond, 31 * 24 * time.Hour} {
 			_, err := cell.Node(0).Lock(t.Context(), "/m", chubby.MaxHold(d), chubby.LockDelay(2*time.Minute))

@@ -149,8 +149,9 @@ func wantRemoved(t *testing.T, n *chubby.Node) {
 	}
 }
 
-// A cell grows from one node to three and five and shrinks to three again, its leaders among those who go, while it is
-// written to. Nothing that was acknowledged is lost, and no session of those that stay.
+// A cell grows from one node to three and five and shrinks to three again, its leaders among those
+// who go, while it is written to. Nothing that was acknowledged is lost, and no session of those
+// that stay.
 func TestGrowAndShrinkUnderLoad(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
@@ -191,8 +192,8 @@ func TestGrowAndShrinkUnderLoad(t *testing.T) {
 	})
 }
 
-// All three first members are replaced, one after the other, under load. No write is lost, and a session on a node that
-// stays, with its lock, lives through all of it.
+// All three first members are replaced, one after the other, under load. No write is lost, and a
+// session on a node that stays, with its lock, lives through all of it.
 func TestRollingReplacement(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -227,8 +228,10 @@ func TestRollingReplacement(t *testing.T) {
 	})
 }
 
-// Who was taken in a moment ago has not been silent for as long as the cell leader leads: an alarm would stand on that.
+// Who was taken in a moment ago has not been silent for as long as the cell leader leads: an alarm
+// would stand on that.
 func TestNewMemberIsNotSilent(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		time.Sleep(time.Minute)
 		cell.Delay(5*time.Millisecond, 5*time.Millisecond) // its first answer takes a while
@@ -250,6 +253,7 @@ func TestNewMemberIsNotSilent(t *testing.T) {
 
 // A leader that is removed hands over first, so that writes go on at once.
 func TestRemoveLeader(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		for range 2 {
 			old := cell.Index(cell.Leader())
@@ -281,8 +285,10 @@ func TestRemoveLeader(t *testing.T) {
 	})
 }
 
-// A node that was down when it was removed learns of it when it comes back, and its directory knows from then on.
+// A node that was down when it was removed learns of it when it comes back, and its directory knows
+// from then on.
 func TestRemoveDeadMember(t *testing.T) {
+	t.Parallel()
 	var opts chubby.Options
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
@@ -317,6 +323,7 @@ func TestRemoveDeadMember(t *testing.T) {
 
 // A removed node ends its sessions, so that nobody waits for its leases.
 func TestRemovedNodeEndsItsSessions(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		gone := others(3, cell.Index(cell.Leader()))[0]
 		held := mustLock(t, cell.Node(gone), "/x")
@@ -335,9 +342,11 @@ func TestRemovedNodeEndsItsSessions(t *testing.T) {
 	})
 }
 
-// A node whose disk was wiped may have acknowledged a write, or given a vote, that it does not remember. Were it taken for
-// the one that it was, it would make a majority with a member that missed the write.
+// A node whose disk was wiped may have acknowledged a write, or given a vote, that it does not
+// remember. Were it taken for the one that it was, it would make a majority with a member that
+// missed the write.
 func TestWipedDiskLosesNothing(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "old")
 		leader := cell.Index(cell.Leader())
@@ -364,6 +373,7 @@ func TestWipedDiskLosesNothing(t *testing.T) {
 
 // The two commands that the error names cure a wiped disk.
 func TestWipedDiskCured(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
 		cell.Wipe(1, true)
@@ -383,9 +393,10 @@ func TestWipedDiskCured(t *testing.T) {
 	})
 }
 
-// All nodes change their addresses at once. Peers, or for one of them Join, tell where to look for the others, and the
-// cell notes the new addresses.
+// All nodes change their addresses at once. Peers, or for one of them Join, tell where to look for
+// the others, and the cell notes the new addresses.
 func TestAllAddressesChange(t *testing.T) {
+	t.Parallel()
 	port := "1"
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		joined := cell.Add()
@@ -455,6 +466,7 @@ func (n namedNet) Dial(ctx context.Context, addr string) (net.Conn, error) {
 
 // The cell keeps names and dials names, so that a node may move to another host under its name.
 func TestNamesAreResolvedAtEachDial(t *testing.T) {
+	t.Parallel()
 	var mu sync.Mutex
 	hosts := map[string]string{"a:1": "n0", "b:1": "n1", "c:1": "n2"}
 	where := func(name string) string {
@@ -492,6 +504,7 @@ func TestNamesAreResolvedAtEachDial(t *testing.T) {
 
 // Two nodes that swap their addresses do not wait for each other.
 func TestAddressesSwap(t *testing.T) {
+	t.Parallel()
 	swapped := false
 	at := func(id string) string {
 		if swapped && id != "n2" {
@@ -531,9 +544,10 @@ func TestAddressesSwap(t *testing.T) {
 	})
 }
 
-// Whoever asks to join while there is no leader is taken in when there is one; asking again changes nothing, also after a
-// crash between the asking and the answer.
+// Whoever asks to join while there is no leader is taken in when there is one; asking again changes
+// nothing, also after a crash between the asking and the answer.
 func TestJoinIsRetried(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
 		i := cell.Add()
@@ -597,6 +611,7 @@ func TestOneChangeAtATime(t *testing.T) {
 
 // Removing a voter that is needed for a majority is refused, and what is not needed can go.
 func TestRemovalKeepsQuorum(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Leader()
 		rest := others(3, cell.Index(leader))
@@ -620,9 +635,10 @@ func TestRemovalKeepsQuorum(t *testing.T) {
 	})
 }
 
-// Members that a node knew were all replaced while it was down. Its log names nobody who is left, but Join does, and the
-// leader tells it whom to listen to.
+// Members that a node knew were all replaced while it was down. Its log names nobody who is left,
+// but Join does, and the leader tells it whom to listen to.
 func TestComesBackToStrangers(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
 		cell.Stop(2)
@@ -652,9 +668,10 @@ func TestComesBackToStrangers(t *testing.T) {
 	})
 }
 
-// A voter that was down while others got their votes helps to elect one of them. The cell has a majority, and no leader
-// without it.
+// A voter that was down while others got their votes helps to elect one of them. The cell has a
+// majority, and no leader without it.
 func TestVotesForNewVoters(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		for range 2 {
 			fresh := cell.Add(func(o *chubby.Options) { o.Nonvoter = true })
@@ -684,8 +701,10 @@ func TestVotesForNewVoters(t *testing.T) {
 	})
 }
 
-// Under TLS a node joins with a server's certificate for its ID. One that is good for clients only makes nobody a member.
+// Under TLS a node joins with a server's certificate for its ID. One that is good for clients only
+// makes nobody a member.
 func TestJoinUnderTLS(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ca, pool := newCA(t)
 		with := func(id string, usage ...x509.ExtKeyUsage) func(o *chubby.Options) {
@@ -712,8 +731,10 @@ func TestJoinUnderTLS(t *testing.T) {
 	})
 }
 
-// An eighth voter is refused at once: whoever waits for its vote need not wait for the end of their context.
+// An eighth voter is refused at once: whoever waits for its vote need not wait for the end of their
+// context.
 func TestAddVoterToFullCell(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 7, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
 		cell.Add(func(o *chubby.Options) { o.Nonvoter = true })
@@ -726,8 +747,10 @@ func TestAddVoterToFullCell(t *testing.T) {
 	})
 }
 
-// Whoever founded a cell alone, on all interfaces, must say where it is before others join: they could not dial it.
+// Whoever founded a cell alone, on all interfaces, must say where it is before others join: they
+// could not dial it.
 func TestJoinOneWithoutAddress(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net, disk := memnet.New(), new(hook.Disk)
 		open := func(o chubby.Options, id string, disk *hook.Disk) *chubby.Node {

@@ -19,7 +19,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// metric gives a node's value, NaN if there is none. label, if not empty, is the value of one of its labels.
+// metric gives a node's value, NaN if there is none. label, if not empty, is the value of one of
+// its labels.
 func metric(n *chubby.Node, name, label string) float64 {
 	for _, m := range n.Metrics() {
 		if m.Name == "chubby_"+name {
@@ -46,6 +47,7 @@ func tlsOf(t *testing.T) func(*chubby.Options) {
 
 // Names stand in one order, whatever the node is, and each metric is whole.
 func TestMetricsForm(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Leader()
 		time.Sleep(time.Second)
@@ -90,6 +92,7 @@ func TestMetricsForm(t *testing.T) {
 
 // A node that waits for its cell to be founded tells for whom, and how its disk is.
 func TestStatusWhileWaiting(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		for i := range 3 {
 			cell.Stop(i)
@@ -134,6 +137,7 @@ func TestStatusWhileWaiting(t *testing.T) {
 
 // The life of a cell, as its figures tell it.
 func TestMetricsTell(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Leader()
 		at := cell.Index(leader)
@@ -159,7 +163,8 @@ func TestMetricsTell(t *testing.T) {
 		}
 		want(leader, "failures_tolerated", "", 1)
 
-		// A member with a session dies: the leader hears nothing of it, and all see its session expire.
+		// A member with a session dies: the leader hears nothing of it, and all see its session
+		// expire.
 		gone := others(3, at)[0]
 		id := cell.Node(gone).Status().ID
 		cell.Crash(gone)
@@ -203,6 +208,7 @@ func TestMetricsTell(t *testing.T) {
 
 // What the disk does, and does not, is in the figures.
 func TestStatusOfDisk(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Leader()
 		setFree(cell, 7e9, 0)
@@ -253,6 +259,7 @@ func TestStatusOfDisk(t *testing.T) {
 
 // The rules that are shipped speak of metrics and labels that there are.
 func TestAlertsNameMetrics(t *testing.T) {
+	t.Parallel()
 	rules, err := os.ReadFile("../../../docs/alerts.yml")
 	if err != nil {
 		t.Fatal(err)
@@ -295,8 +302,10 @@ func TestAlertsNameMetrics(t *testing.T) {
 	}, tlsOf(t), releaseOnCrash)
 }
 
-// The leader tells who waits for the place of a member, and for how long; nobody waits once it is given.
+// The leader tells who waits for the place of a member, and for how long; nobody waits once it is
+// given.
 func TestStatusFresh(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
 		lead := cell.Leader()

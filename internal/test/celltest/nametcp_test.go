@@ -14,7 +14,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// loopback is TCP for one node, whose listener is open already, with a name for the addresses of all.
+// loopback is TCP for one node, whose listener is open already, with a name for the addresses of
+// all.
 type loopback struct {
 	transport.TCP
 	own net.Listener
@@ -102,7 +103,8 @@ type wildcard struct {
 
 func (w wildcard) Addr() net.Addr { return memnet.Addr("[::]:" + w.port) }
 
-// A node that was told neither its name nor its address finds both: what the name leads to, and itself there.
+// A node that was told neither its name nor its address finds both: what the name leads to, and
+// itself there.
 func TestFindsItselfTCP(t *testing.T) {
 	t.Parallel()
 	host, err := os.Hostname()

@@ -75,7 +75,8 @@ func openReal(t *testing.T, peers map[string]string, dir string, change func(*ch
 	return nodes
 }
 
-// A cell on real sockets and disks leaves nothing behind when it is closed, and comes back with everything.
+// A cell on real sockets and disks leaves nothing behind when it is closed, and comes back with
+// everything.
 func TestCloseLeavesNothing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("real sockets and disks")
@@ -146,6 +147,7 @@ func TestTLS(t *testing.T) {
 
 // A cell inside a bubble talks TLS too: its certificates are valid in the year 2000.
 func TestSecretInBubble(t *testing.T) {
+	t.Parallel()
 	secret := []byte(strings.Repeat("0123456789abcdef", 2))
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
@@ -241,8 +243,10 @@ func TestSeveralCells(t *testing.T) {
 	}
 }
 
-// The cell is founded once all Peers were up, in whatever order they come, and a restart in between changes nothing.
+// The cell is founded once all Peers were up, in whatever order they come, and a restart in between
+// changes nothing.
 func TestFounding(t *testing.T) {
+	t.Parallel()
 	for _, order := range [][]int{{0, 1, 2}, {2, 1, 0}, {1, 2, 0}} {
 		t.Run(fmt.Sprint(order), func(t *testing.T) {
 			inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -295,9 +299,10 @@ func TestFoundingCrashes(t *testing.T) {
 	}
 }
 
-// A node that is closed while it adopts the founding list leaves nothing running, or the bubble would not end, and founds
-// the cell when it comes back.
+// A node that is closed while it adopts the founding list leaves nothing running, or the bubble
+// would not end, and founds the cell when it comes back.
 func TestCloseWhileFounding(t *testing.T) {
+	t.Parallel()
 	var adopting chan int
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		i := <-adopting
@@ -347,6 +352,7 @@ func TestWipedDisk(t *testing.T) {
 
 // The only voter of a cell does not wait for a leader that cannot be there.
 func TestAloneAtOnce(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
 		cell.Stop(0)
@@ -375,8 +381,10 @@ func TestPeersDiffer(t *testing.T) {
 	}
 }
 
-// WaitReady tries as often as StartAttempts says, each time twice as long as before, with jitter, up to 5 s.
+// WaitReady tries as often as StartAttempts says, each time twice as long as before, with jitter,
+// up to 5 s.
 func TestStartAttempts(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		attempts int
 		interval time.Duration
@@ -425,7 +433,8 @@ func (c *curious) Handle(context.Context, slog.Record) error {
 
 func (c *curious) WithAttrs([]slog.Attr) slog.Handler { return c }
 
-// A fault of the disk stops the node and tells why; the process, the other nodes and the cell go on.
+// A fault of the disk stops the node and tells why; the process, the other nodes and the cell go
+// on.
 func TestStorageFaultStopsNode(t *testing.T) {
 	broken := errors.New("the disk is broken")
 	log := &curious{Handler: slog.NewTextHandler(io.Discard, nil)}
@@ -455,9 +464,10 @@ func TestStorageFaultStopsNode(t *testing.T) {
 	}, func(o *chubby.Options) { o.Logger = slog.New(log) })
 }
 
-// Close ends a node that has not begun to work yet, whatever that waits for, and everybody who waits for the node or closes
-// it too.
+// Close ends a node that has not begun to work yet, whatever that waits for, and everybody who
+// waits for the node or closes it too.
 func TestCloseWhileStarting(t *testing.T) {
+	t.Parallel()
 	peers := map[string]string{"a": "a:1", "b": "b:1", "c": "c:1"}
 	for name, o := range map[string]chubby.Options{
 		"founding": {Peers: peers},
@@ -502,7 +512,8 @@ func TestCloseWhileStarting(t *testing.T) {
 	}
 }
 
-// The disk of a busy cell leader fails, at any moment of its sending: it stops all the same, and Close ends.
+// The disk of a busy cell leader fails, at any moment of its sending: it stops all the same, and
+// Close ends.
 func TestStorageFaultUnderLoad(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -533,9 +544,10 @@ func TestStorageFaultUnderLoad(t *testing.T) {
 	})
 }
 
-// The cell leader finds an entry of its log damaged when it reads it for a follower that was away. It stops, and says what is
-// damaged.
+// The cell leader finds an entry of its log damaged when it reads it for a follower that was away.
+// It stops, and says what is damaged.
 func TestDamagedLogStopsLeader(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Leader(), "/x", "0")
 		cell.Stop(2)
@@ -563,6 +575,7 @@ func TestDamagedLogStopsLeader(t *testing.T) {
 }
 
 func TestStatus(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		l := mustLock(t, cell.Node(0), "/l")
 		mustSet(t, cell.Node(1), "/x", "1")

@@ -57,6 +57,7 @@ func mustCampaign(t *testing.T, c interface {
 }
 
 func TestObserveLeader(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		a, b, c := cell.Node(0), cell.Node(1), cell.Node(2)
 		o := observe(t, c, "svc/leader")
@@ -120,9 +121,10 @@ func TestObserveLeader(t *testing.T) {
 	})
 }
 
-// A leader whose node is cut off loses its session, and is told to be gone where the cell is; where it is cut off, nothing
-// is told before the news can come, and then the newest.
+// A leader whose node is cut off loses its session, and is told to be gone where the cell is; where
+// it is cut off, nothing is told before the news can come, and then the newest.
 func TestObserveLeaderLost(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		for range 3 {
 			lost := cell.Index(cell.Leader())
@@ -152,9 +154,10 @@ func TestObserveLeaderLost(t *testing.T) {
 	})
 }
 
-// A node that missed what happened, and is sent a snapshot instead, tells its observers how it ended. Those to whom
-// nothing happened hear nothing. Guards watch.rejoin.
+// A node that missed what happened, and is sent a snapshot instead, tells its observers how it
+// ended. Those to whom nothing happened hear nothing. Guards watch.rejoin.
 func TestObserveLeaderSnapshot(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		away := others(3, cell.Index(cell.Leader()))[0]
 		n, other := cell.Node(away), cell.Node(others(3, away)[0])
@@ -195,9 +198,11 @@ func TestObserveLeaderSnapshot(t *testing.T) {
 	}, func(o *chubby.Options) { o.MaxLogBytes = 64 << 10 })
 }
 
-// Many observers begin while leaderships change, on all nodes, and all of them learn of the last one. Guards that the
-// watch is registered before the state is read, and that the root is readable before its events are published.
+// Many observers begin while leaderships change, on all nodes, and all of them learn of the last
+// one. Guards that the watch is registered before the state is read, and that the root is readable
+// before its events are published.
 func TestObserveLeaderNeverMissesTheLast(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Node(0)
 		mustSet(t, n, "/x", "")
@@ -238,6 +243,7 @@ func TestObserveLeaderNeverMissesTheLast(t *testing.T) {
 }
 
 func TestObserveLeaderEnds(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Node(0)
 		mustCampaign(t, n, "/lead", "me")
@@ -301,8 +307,10 @@ func (w *watcher) want(data []byte) chubby.Entry {
 	return e
 }
 
-// A file is told as it is, then after each write and when it goes and comes; its lock, its ACL and its neighbours are no changes.
+// A file is told as it is, then after each write and when it goes and comes; its lock, its ACL and
+// its neighbours are no changes.
 func TestObserve(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		a := cell.Node(0)
 		for name, c := range map[string]*chubby.Client{"member": cell.Node(2).Client, "dialled": cell.Dial()} {
@@ -364,8 +372,10 @@ func TestObserve(t *testing.T) {
 	})
 }
 
-// A node that was away so long that it is sent a snapshot tells how the file became, and goes on. Guards watch.rejoin.
+// A node that was away so long that it is sent a snapshot tells how the file became, and goes on.
+// Guards watch.rejoin.
 func TestObserveSnapshot(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		away := others(3, cell.Index(cell.Leader()))[0]
 		n, other := cell.Node(away), cell.Node(others(3, away)[0])

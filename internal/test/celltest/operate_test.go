@@ -2,8 +2,14 @@ package celltest
 
 import (
 	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
+	"io"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/chubbygo/chubby"
@@ -13,6 +19,7 @@ import (
 
 // A dialled Client looks after the members as a node does.
 func TestDialledMembers(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Dial()
 		list, err := c.Members(within(t, time.Minute))
@@ -74,7 +81,8 @@ func TestDialledMembers(t *testing.T) {
 		cell.Break(i, n.Err())
 		cell.Stop(i)
 
-		// Two of three are down: removing the third's last companion is refused by the cell's own word, and at once.
+		// Two of three are down: removing the third's last companion is refused by the cell's own
+		// word, and at once.
 		others := others(3, cell.Index(cell.Leader()))
 		cell.Stop(others[0])
 		time.Sleep(3 * time.Second)
@@ -91,6 +99,7 @@ func TestDialledMembers(t *testing.T) {
 
 // CheckMember and SnapshotMember reach the member that is named, from wherever they are called.
 func TestNamedMember(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Leader(), "/a", "x")
 		for name, c := range map[string]*chubby.Client{"node": cell.Node(0).Client, "dialled": cell.Dial()} {
@@ -122,8 +131,10 @@ func TestNamedMember(t *testing.T) {
 	})
 }
 
-// Probe needs no majority: it tells what each member knows, and who is silent, while nothing else is answered.
+// Probe needs no majority: it tells what each member knows, and who is silent, while nothing else
+// is answered.
 func TestProbeWithoutMajority(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Dial()
 		mustSet(t, cell.Leader(), "/a", "x")
@@ -165,8 +176,10 @@ func TestProbeWithoutMajority(t *testing.T) {
 	})
 }
 
-// Who waits to be taken into a cell, or for the others with whom it is to found one, answers as well.
+// Who waits to be taken into a cell, or for the others with whom it is to found one, answers as
+// well.
 func TestProbeWithoutCell(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		i := cell.Add(func(o *chubby.Options) { o.Join = []string{"nowhere:1"} })
 		n := cell.Node(i)
@@ -188,6 +201,7 @@ func TestProbeWithoutCell(t *testing.T) {
 
 // A backup over a dialled Client is that of a node, and one that is cut off is an error.
 func TestDialledBackup(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		value := bytes.Repeat([]byte("0123456789"), 20_000)
 		for i := range 20 {
@@ -243,4 +257,97 @@ func (w *cutting) Write(p []byte) (int, error) {
 		w.cut = nil
 	}
 	return len(p), w.err
+}
+
+// Whoever gives up on an EndSession is told that the session may end all the same, and it does.
+// Members changes nothing, so there is no doubt about it.
+func TestOperatorsKnowTheirDoubt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cell := chubbytest.NewCell(t, 3)
+		lead := cell.Leader()
+		holder, err := cell.Node((cell.Index(lead)+1)%3).NewSession(t.Context(), chubby.SessionOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		short, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		if err := lead.EndSession(short, holder.ID()); !errors.Is(err, chubby.ErrUncertain) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("EndSession that was given up: %v", err)
+		}
+		select {
+		case <-holder.Done():
+		case <-time.After(time.Minute):
+			t.Error("the session has not ended after a minute")
+		}
+
+		follower := (cell.Index(lead) + 2) % 3
+		cell.Partition([]int{follower}, []int{cell.Index(lead), (cell.Index(lead) + 1) % 3})
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		if _, err := cell.Node(follower).Members(ctx); err == nil || errors.Is(err, chubby.ErrUncertain) {
+			t.Errorf("Members without a leader: %v", err)
+		}
+		cell.Heal()
+	})
+}
+
+// Goal: with TLS the cell is changed by who has a certificate with which a node could join, and by
+// those whom the options name; every client may look. Who is refused is told what to do.
+func TestOperators(t *testing.T) {
+	t.Parallel()
+	ca, pool := newCA(t)
+	config := func(name string, usage ...x509.ExtKeyUsage) *tls.Config {
+		return &tls.Config{Certificates: []tls.Certificate{ca.issue(t, name, usage...)}, RootCAs: pool}
+	}
+	n, err := chubby.Open(chubby.Options{ID: "a", Listen: "127.0.0.1:0", TLS: config("a"), Operators: []string{"olga"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	members, err := n.Members(within(t, time.Minute))
+	if err != nil {
+		t.Fatal(err)
+	}
+	addr := members[0].Addr
+	for _, who := range []struct {
+		name  string
+		usage []x509.ExtKeyUsage
+		may   bool
+	}{
+		{"spare", []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}, true},
+		{"olga", []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}, true},
+		{"alice", []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}, false},
+	} {
+		o := chubby.DialOptions{Addrs: []string{addr}, TLS: config(who.name, who.usage...)}
+		c, err := chubby.Dial(within(t, time.Minute), o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		ctx := within(t, time.Minute)
+		if list, err := c.Members(ctx); err != nil || len(list) != 1 {
+			t.Errorf("%s: Members: %v, %v", who.name, list, err)
+		}
+		if list, err := chubby.Probe(ctx, o); err != nil || len(list) != 1 || list[0].Err != nil || list[0].Status.ID != "a" {
+			t.Errorf("%s: Probe: %+v, %v", who.name, list, err)
+		}
+		for call, f := range map[string]func() error{
+			"AddVoter":           func() error { return c.AddVoter(ctx, "a", addr) },
+			"AddNonvoter":        func() error { return c.AddNonvoter(ctx, "a", addr) },
+			"RemoveMember":       func() error { return c.RemoveMember(ctx, "a") },
+			"ReplaceMember":      func() error { return c.ReplaceMember(ctx, "a", nil) },
+			"TransferLeadership": func() error { return c.TransferLeadership(ctx, "") },
+			"CheckMember":        func() error { return c.CheckMember(ctx, "a") },
+			"SnapshotMember":     func() error { return c.SnapshotMember(ctx, "a") },
+			"EndSession":         func() error { return c.EndSession(ctx, 1) },
+			"Backup":             func() error { return c.Backup(ctx, io.Discard) },
+		} {
+			if err := f(); errors.Is(err, chubby.ErrPermission) == who.may {
+				t.Errorf("%s: %s: %v", who.name, call, err)
+			} else if !who.may && !strings.Contains(err.Error(), "Options.Operators") {
+				t.Errorf("%s: %s is refused without a cure: %v", who.name, call, err)
+			}
+		}
+	}
 }

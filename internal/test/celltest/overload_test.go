@@ -14,9 +14,11 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// Thousands who call at once wait and are served, and so are those who call while the cell does not answer: neither is
-// overload. There is an end to it; who comes later is refused, at once, with nothing done. What frees something goes first.
+// Thousands who call at once wait and are served, and so are those who call while the cell does not
+// answer: neither is overload. There is an end to it; who comes later is refused, at once, with
+// nothing done. What frees something goes first.
 func TestBurst(t *testing.T) {
+	t.Parallel()
 	const most = 1024 + 4096 // on their way, and waiting for a place
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Node(0)
@@ -72,9 +74,10 @@ func TestBurst(t *testing.T) {
 	})
 }
 
-// Writes that come through a follower wait behind the leader's own. When many large ones come on both, those of the follower
-// are not to get the crumbs.
+// Writes that come through a follower wait behind the leader's own. When many large ones come on
+// both, those of the follower are not to get the crumbs.
 func TestFollowersShare(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Leader()
 		follower := cell.Node(others(3, cell.Index(leader))[0])
@@ -105,8 +108,10 @@ func TestFollowersShare(t *testing.T) {
 	})
 }
 
-// A call that was given up while it waited for its session counts no more: others may come in its stead.
+// A call that was given up while it waited for its session counts no more: others may come in its
+// stead.
 func TestGivenUpCallsLeave(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Node(0)
 		mustSet(t, n, "/a", "")
@@ -141,10 +146,11 @@ func TestGivenUpCallsLeave(t *testing.T) {
 	})
 }
 
-// Ten times as many calls as the cell can do, from callers with little patience: the cell does as much as ever, in time
-// for those who asked; the rest are refused at once; few wait; and sessions with short leases live on. With one session,
-// whose own calls wait for each other, with a few, whose calls do so too, and with many, which meet in their node. Dialled
-// clients do not know of each other; once they have settled, what they cannot bring to the cell is refused at once too.
+// Ten times as many calls as the cell can do, from callers with little patience: the cell does as
+// much as ever, in time for those who asked; the rest are refused at once; few wait; and sessions
+// with short leases live on. With one session, whose own calls wait for each other, with a few,
+// whose calls do so too, and with many, which meet in their node. Dialled clients do not know of
+// each other; once they have settled, what they cannot bring to the cell is refused at once too.
 func TestOverload(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -273,4 +279,19 @@ func TestOverload(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Who has his answer has given up his place: one call after the other is never too much, on the
+// cell leader and elsewhere.
+func TestOneAfterTheOther(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		for i, n := range cell.Nodes() {
+			for k := range 300 {
+				if _, err := n.Set(t.Context(), fmt.Sprint("/", i), nil); err != nil {
+					t.Fatalf("call %d of %s: %v", k, n.Status().ID, err)
+				}
+			}
+		}
+	}, func(o *chubby.Options) { o.Limits.PendingCommands = 1 })
 }

@@ -29,7 +29,8 @@ func (noNames) Dial(_ context.Context, addr string) (net.Conn, error) {
 	return nil, &net.OpError{Op: "dial", Net: "tcp", Err: &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}}
 }
 
-// Goal: the error of each address begins with what is wrong there, and matches what Probe says that it does.
+// Goal: the error of each address begins with what is wrong there, and matches what Probe says that
+// it does.
 func TestProbeTroubles(t *testing.T) {
 	t.Parallel()
 	secret, another := make([]byte, 32), make([]byte, 32)
@@ -90,11 +91,11 @@ func TestProbeTroubles(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			patience := 20 * time.Second
+			timeout := 20 * time.Second
 			if c.want == context.DeadlineExceeded {
-				patience = 200 * time.Millisecond
+				timeout = 200 * time.Millisecond
 			}
-			list, err := chubby.Probe(within(t, patience), c.o)
+			list, err := chubby.Probe(within(t, timeout), c.o)
 			if err != nil || len(list) != 1 {
 				t.Fatalf("%+v, %v", list, err)
 			}

@@ -15,7 +15,8 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// lostQuorum runs a cell of three until two are lost, gives the survivor everything, and returns its sequencer and revision.
+// lostQuorum runs a cell of three until two are lost, gives the survivor everything, and returns
+// its sequencer and revision.
 func lostQuorum(t *testing.T, cell *chubbytest.Cell) (old fence.Sequencer, seen uint64, want map[string]chubby.Entry) {
 	t.Helper()
 	l := fill(t, cell.Leader())
@@ -28,8 +29,8 @@ func lostQuorum(t *testing.T, cell *chubbytest.Cell) (old fence.Sequencer, seen 
 	return old, seen, want
 }
 
-// The survivor of a lost quorum goes on alone, with everything it had. The old members, should they come back, are another
-// cell: nothing passes between them, and a resource tells the two apart.
+// The survivor of a lost quorum goes on alone, with everything it had. The old members, should they
+// come back, are another cell: nothing passes between them, and a resource tells the two apart.
 func TestRecover(t *testing.T) {
 	t.Parallel()
 	disks := make(map[string]*hook.Disk)
@@ -90,8 +91,8 @@ func TestRecover(t *testing.T) {
 	}, func(o *chubby.Options) { disks[o.ID] = o.Hooks.Disk })
 }
 
-// A dialled client closes its sessions once a majority of its addresses leads to the new epoch, and goes on with new ones.
-// A watch of it that would go on from the old epoch ends.
+// A dialled client closes its sessions once a majority of its addresses leads to the new epoch, and
+// goes on with new ones. A watch of it that would go on from the old epoch ends.
 func TestRecoverMeetsClient(t *testing.T) {
 	t.Parallel()
 	disks := make(map[string]*hook.Disk)
@@ -152,6 +153,7 @@ func TestRecoverMeetsClient(t *testing.T) {
 
 // Recover of a real directory: not while the node runs, not of nothing, and any number of times.
 func TestRecoverDir(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	if err := chubby.Recover(dir); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("of an empty directory: %v", err)

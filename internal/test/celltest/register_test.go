@@ -10,8 +10,9 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// A program registers itself with an ephemeral file, loses its session, and registers again in the next one. Its old file
-// must not be in the way: the cell, whose count of the lease ends later, has it still.
+// A program registers itself with an ephemeral file, loses its session, and registers again in the
+// next one. Its old file must not be in the way: the cell, whose count of the lease ends later, has
+// it still.
 func TestRegisterAgain(t *testing.T) {
 	t.Parallel()
 	cutOff := func(cell *chubbytest.Cell) {
@@ -61,8 +62,9 @@ func TestRegisterAgain(t *testing.T) {
 	}
 }
 
-// It is the same when the program closed its session and got no answer, and when the lost one used a LockDelay, which no client
-// may cut short: the next session begins after its end, however long the cell was away.
+// It is the same when the program closed its session and got no answer, and when the lost one used
+// a LockDelay, which no client may cut short: the next session begins after its end, however long
+// the cell was away.
 func TestRegisterAfterClose(t *testing.T) {
 	t.Parallel()
 	for name, lose := range map[string]func(t *testing.T, s *chubby.Session){
@@ -111,9 +113,10 @@ func TestRegisterAfterClose(t *testing.T) {
 	}
 }
 
-// A client that opens its next session ends the lost one early, but not one with a LockDelay: requests of its holder may be
-// on their way, and the delay is for them.
+// A client that opens its next session ends the lost one early, but not one with a LockDelay:
+// requests of its holder may be on their way, and the delay is for them.
 func TestNextSessionKeepsLockDelay(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		client := cell.DialWith(func(o *chubby.DialOptions) { o.GracePeriod = -1 })
 		for path, delay := range map[string]time.Duration{"/guarded": 30 * time.Second, "/free": 0} {
@@ -137,13 +140,15 @@ func TestNextSessionKeepsLockDelay(t *testing.T) {
 		mustUnlock(t, mustLock(t, cell.Node(0), "/free"))
 		wantBetween(t, "free", time.Since(start), 0, time.Second)
 		mustUnlock(t, mustLock(t, cell.Node(0), "/guarded"))
-		// A KeepAlive that was on its way when the line came back may have renewed the lost session for another lease.
+		// A KeepAlive that was on its way when the line came back may have renewed the lost session
+		// for another lease.
 		wantBetween(t, "guarded", time.Since(start), 30*time.Second, 30*time.Second+12*time.Second+3*time.Second)
 	})
 }
 
 // Whose an ephemeral entry is stands in its Stat, wherever that is asked for.
 func TestStatSession(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Node(0)
 		s, err := n.NewSession(t.Context(), chubby.SessionOptions{})

@@ -156,6 +156,7 @@ func leaderFirst(list []replicaProcess) []replicaProcess {
 
 // Three replicas of a version that crashes start beside three healthy ones, and die after 5 s.
 func TestCrashingVersionGetsNoMajority(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, old := runReplicas(t, 3)
 		bad := s.start(3)
@@ -172,6 +173,7 @@ func TestCrashingVersionGetsNoMajority(t *testing.T) {
 
 // A trial lasts 10 s from the start of the process, also across elections and beside seven voters.
 func TestTrialEnds(t *testing.T) {
+	t.Parallel()
 	for _, replicas := range []int{1, 7} {
 		synctest.Test(t, func(t *testing.T) {
 			s, old := runReplicas(t, replicas)
@@ -191,8 +193,10 @@ func TestTrialEnds(t *testing.T) {
 	}
 }
 
-// WaitReady gets the vote within the time that its caller allows, also if that is less than a trial.
+// WaitReady gets the vote within the time that its caller allows, also if that is less than a
+// trial.
 func TestWaitReadyShortensTheTrial(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := runReplicas(t, 1)
 		wait := func(p replicaProcess, least, most time.Duration) {
@@ -219,6 +223,7 @@ func TestWaitReadyShortensTheTrial(t *testing.T) {
 
 // Each of the first three replicas is lost 4 s after the one before it, and replaced.
 func TestSilentVoterGivesWay(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, old := runReplicas(t, 3)
 		var next []replicaProcess
@@ -239,6 +244,7 @@ func TestSilentVoterGivesWay(t *testing.T) {
 // A voter that was cut off gets its vote back, also from another cell leader, and also if it has a
 // disk and no Expect. A member that joined as a nonvoter gets none.
 func TestDemotedVoterVotesAgain(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, old := runReplicas(t, 3)
 		joins := func(o *chubby.Options) { o.Expect, o.Advertise = 0, o.ID+":8900" }
@@ -266,6 +272,7 @@ func TestDemotedVoterVotesAgain(t *testing.T) {
 
 // All voters are closed at once, and so is the first nonvoter. The nonvoters that stay carry on.
 func TestVotersLeaveToAnHeir(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, blue := runReplicas(t, 7)
 		green := s.start(3)
@@ -280,6 +287,7 @@ func TestVotersLeaveToAnHeir(t *testing.T) {
 
 // One of three is lost, and another is closed a moment later. The third keeps the contents.
 func TestCloseBesideASilentVoter(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, all := runReplicas(t, 3)
 		all = leaderFirst(all)
@@ -291,6 +299,7 @@ func TestCloseBesideASilentVoter(t *testing.T) {
 
 // A new replica gets the address of one that was killed.
 func TestReplicaAtTheAddressOfADeadOne(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, all := runReplicas(t, 3)
 		dead := leaderFirst(all)[1]

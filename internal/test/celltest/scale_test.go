@@ -13,8 +13,9 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// A queue of thousands, spread over the nodes, is served in the order of asking. A hand-over is one log entry, the release
-// that makes it; one from the middle that gives up is one more, and the others do not notice.
+// A queue of thousands, spread over the nodes, is served in the order of asking. A hand-over is one
+// log entry, the release that makes it; one from the middle that gives up is one more, and the
+// others do not notice.
 func TestLongQueueOfCalls(t *testing.T) {
 	t.Parallel()
 	waiters, step := 1200, 100
@@ -82,8 +83,8 @@ func heap() uint64 {
 	return m.HeapAlloc
 }
 
-// Thousands of sessions, most of them on one node, with many locks, live through the loss of the cell leader. With
-// -long they are more than the 8,190 that fit into one frame of a KeepAlive.
+// Thousands of sessions, most of them on one node, with many locks, live through the loss of the
+// cell leader. With -long they are more than the 8,190 that fit into one frame of a KeepAlive.
 func TestFailoverWithManySessions(t *testing.T) {
 	t.Parallel()
 	sessions, each := 1000, 3

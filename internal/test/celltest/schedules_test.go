@@ -21,20 +21,23 @@ import (
 
 var schedules = flag.Int("schedules", 0, "how many random schedules TestSchedules runs, from -seed on; 0 = a few, with -long thousands")
 
-// TestSchedules runs cells of three and five nodes, each in a bubble of its own, while callers on every node take and
-// give up exclusive and shared locks, and random faults are injected: partitions, crashes, stops, frozen and stopped
-// processes, hanging disks, changes of the cell leader, slow messages, and clocks that run up to 1 % fast or slow. What
-// must hold, whatever happens:
+// TestSchedules runs cells of three and five nodes, each in a bubble of its own, while callers on
+// every node take and give up exclusive and shared locks, and random faults are injected:
+// partitions, crashes, stops, frozen and stopped processes, hanging disks, changes of the cell
+// leader, slow messages, and clocks that run up to 1 % fast or slow. What must hold, whatever
+// happens:
 //
-//   - Two contexts of one exclusive lock, or of an exclusive and a shared one, are never both alive. They are asked at
-//     each grant, which is when it would begin, and at random instants; a bubble's time stands while they are.
+//   - Two contexts of one exclusive lock, or of an exclusive and a shared one, are never both
+//     alive. They are asked at each grant, which is when it would begin, and at random instants; a
+//     bubble's time stands while they are.
 //   - Sequencers of one path grow with each exclusive grant.
 //   - A lock call that returns an error is certain.
-//   - A process whose clock was frozen with it may be wrong, until a lease after it goes on. Then the fence refuses it.
+//   - A process whose clock was frozen with it may be wrong, until a lease after it goes on. Then
+//     the fence refuses it.
 //   - Once the faults are over, a lock is granted within the bound.
 //
-// A seed fixes workload and faults. How the goroutines inside a node interleave it does not fix, so a failure may need
-// several runs of its seed to come back.
+// A seed fixes workload and faults. How the goroutines inside a node interleave it does not fix, so
+// a failure may need several runs of its seed to come back.
 func TestSchedules(t *testing.T) {
 	t.Parallel()
 	first, total := *histSeed, *schedules
@@ -173,7 +176,8 @@ func (r *schedule) open(t *testing.T, rng *rand.Rand) {
 	r.cell.Leader()
 }
 
-// inject starts the faults. heal waits for ctx and for their end, and leaves everything whole but the clocks.
+// inject starts the faults. heal waits for ctx and for their end, and leaves everything whole but
+// the clocks.
 func (r *schedule) inject(ctx context.Context, rng *rand.Rand) (heal func()) {
 	var wg sync.WaitGroup
 	start := func(f func(*rand.Rand)) {
@@ -194,8 +198,9 @@ func (r *schedule) inject(ctx context.Context, rng *rand.Rand) (heal func()) {
 	}
 }
 
-// recovers wants each lock within the bound: an election, the lease of a lost holder as the cell counts it by a clock
-// that may be slow, once more for each change of the cell leader, and the lock-delay.
+// recovers wants each lock within the bound: an election, the lease of a lost holder as the cell
+// counts it by a clock that may be slow, once more for each change of the cell leader, and the
+// lock-delay.
 func (r *schedule) recovers(healed time.Time, term uint64) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
@@ -203,7 +208,8 @@ func (r *schedule) recovers(healed time.Time, term uint64) {
 		n := r.cell.Node(i % r.nodes)
 		l, err := n.Lock(ctx, path)
 		if errors.Is(err, chubby.ErrSessionExpired) {
-			// A default session that the faults had put in jeopardy ended while this call waited. The next one is new.
+			// A default session that the faults had put in jeopardy ended while this call waited.
+			// The next one is new.
 			l, err = n.Lock(ctx, path)
 		}
 		if err != nil {
@@ -263,7 +269,8 @@ type locker interface {
 	TryRLock(context.Context, string, ...chubby.LockOption) (*chubby.Lock, error)
 }
 
-// lockOnce makes one lock call and holds what it gets for a while. s is nil for the default session.
+// lockOnce makes one lock call and holds what it gets for a while. s is nil for the default
+// session.
 func (r *schedule) lockOnce(ctx context.Context, rng *rand.Rand, node int, n *chubby.Node, s *chubby.Session) {
 	var by locker = n
 	if s != nil {
@@ -311,9 +318,9 @@ func (r *schedule) lockOnce(ctx context.Context, rng *rand.Rand, node int, n *ch
 		return
 	}
 	// Some are impatient; the library goes on for them.
-	patience, cancel := context.WithTimeout(context.Background(), upTo(rng, 5*time.Second))
+	bounded, cancel := context.WithTimeout(context.Background(), upTo(rng, 5*time.Second))
 	defer cancel()
-	if err := l.Unlock(patience); err != nil && !gone(err) && !errors.Is(err, chubby.ErrUncertain) {
+	if err := l.Unlock(bounded); err != nil && !gone(err) && !errors.Is(err, chubby.ErrUncertain) {
 		r.t.Errorf("Unlock: %v", err)
 	}
 }
@@ -361,8 +368,8 @@ func (r *schedule) look() {
 }
 
 func (r *schedule) lookLocked() {
-	// Contexts that callers have go first: asking a Lock anything makes its session look at the clock, which a context
-	// must do for itself.
+	// Contexts that callers have go first: asking a Lock anything makes its session look at the
+	// clock, which a context must do for itself.
 	kept := make(map[*chubby.Lock]bool)
 	for _, list := range r.held {
 		for _, h := range list {
@@ -399,8 +406,9 @@ func (r *schedule) lookLocked() {
 
 func (r *schedule) excusesLocked(node int) bool { return time.Now().Before(r.excused[node]) }
 
-// write acts on two resources that the lock protects, if the lock's context is alive: one checks the sequencer, and one
-// takes what comes. Asking and acting are one instant here. Only a frozen clock can make the second one wrong.
+// write acts on two resources that the lock protects, if the lock's context is alive: one checks
+// the sequencer, and one takes what comes. Asking and acting are one instant here. Only a frozen
+// clock can make the second one wrong.
 func (r *schedule) write(l *chubby.Lock, node int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

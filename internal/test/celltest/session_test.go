@@ -19,8 +19,9 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// jumpClock is a clock whose readings can be set forward, as by a suspend of the machine (boot) or a process that stood
-// still while its clock went on (mono: what its timers should have done meanwhile comes late).
+// jumpClock is a clock whose readings can be set forward, as by a suspend of the machine (boot) or
+// a process that stood still while its clock went on (mono: what its timers should have done
+// meanwhile comes late).
 type jumpClock struct {
 	clock.Clock
 	boot, mono atomic.Int64
@@ -42,8 +43,9 @@ func inJumpBubble(t *testing.T, f func(t *testing.T, n *chubby.Node, clock *jump
 	})
 }
 
-// A machine that slept for longer than the lease: the holder knows the moment it asks, whatever timers did, and Done of
-// the context comes within 100 ms. The session is saved if the cell still has it.
+// A machine that slept for longer than the lease: the holder knows the moment it asks, whatever
+// timers did, and Done of the context comes within 100 ms. The session is saved if the cell still
+// has it.
 func TestSuspend(t *testing.T) {
 	inJumpBubble(t, func(t *testing.T, n *chubby.Node, clock *jumpClock) {
 		s, err := n.Session(t.Context())
@@ -74,8 +76,8 @@ func TestSuspend(t *testing.T) {
 	})
 }
 
-// A leader whose process stood still for an hour has not heard the KeepAlives of that hour. It gives every session the
-// hour before it judges (etcd issue 15247).
+// A leader whose process stood still for an hour has not heard the KeepAlives of that hour. It
+// gives every session the hour before it judges (etcd issue 15247).
 func TestStalledLeaderExpiresNothing(t *testing.T) {
 	inJumpBubble(t, func(t *testing.T, n *chubby.Node, clock *jumpClock) {
 		l := mustLock(t, n, "/s")
@@ -90,8 +92,9 @@ func TestStalledLeaderExpiresNothing(t *testing.T) {
 	})
 }
 
-// A leader that has been replaced and does not know it: its raft hangs in a write to the disk, its timers run. Sessions
-// that renew at the new leader stay, the old one does not even decide to end them, and its own is not renewed by itself.
+// A leader that has been replaced and does not know it: its raft hangs in a write to the disk, its
+// timers run. Sessions that renew at the new leader stay, the old one does not even decide to end
+// them, and its own is not renewed by itself.
 func TestStaleLeaderFreesNothing(t *testing.T) {
 	t.Parallel()
 	var disks [3]struct {
@@ -167,8 +170,9 @@ func TestStaleLeaderFreesNothing(t *testing.T) {
 	})
 }
 
-// On a slow network the holder's lease counts from when it asked, not from when it heard the answer: wherever between two
-// KeepAlives it is cut off, it knows a round trip earlier than the lease after the cut.
+// On a slow network the holder's lease counts from when it asked, not from when it heard the
+// answer: wherever between two KeepAlives it is cut off, it knows a round trip earlier than the
+// lease after the cut.
 func TestLeaseCountsFromSending(t *testing.T) {
 	t.Parallel()
 	const oneWay, lease = 200 * time.Millisecond, 12 * time.Second
@@ -193,9 +197,11 @@ func TestLeaseCountsFromSending(t *testing.T) {
 	}, func(o *chubby.Options) { o.HeartbeatTimeout = time.Second })
 }
 
-// 1,024 calls of a session wait for a cell that is out of reach. One more waits for a place among them, no longer than its
-// ctx, and then certainly did nothing; the others are done when the cell is back.
+// 1,024 calls of a session wait for a cell that is out of reach. One more waits for a place among
+// them, no longer than its ctx, and then certainly did nothing; the others are done when the cell
+// is back.
 func TestFullWindow(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
 		n := cell.Node(0)
@@ -221,9 +227,11 @@ func TestFullWindow(t *testing.T) {
 	})
 }
 
-// The cell keeps 1 MiB of a session's answers, and none of them may go while an earlier call waits: here for a client that is cut
-// off and caches what it changes. The calls that find no room do not fill the log meanwhile with asking for some.
+// The cell keeps 1 MiB of a session's answers, and none of them may go while an earlier call waits:
+// here for a client that is cut off and caches what it changes. The calls that find no room do not
+// fill the log meanwhile with asking for some.
 func TestFullWindowOfLargeAnswers(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Leader()
 		n := cell.Node(others(3, cell.Index(lead))[0])
@@ -253,8 +261,10 @@ func TestFullWindowOfLargeAnswers(t *testing.T) {
 	})
 }
 
-// The lease of a new session counts from when its opening was sent: the cell has counted from then, or a little later.
+// The lease of a new session counts from when its opening was sent: the cell has counted from then,
+// or a little later.
 func TestOpeningCountsFromSending(t *testing.T) {
+	t.Parallel()
 	const oneWay, lease = 200 * time.Millisecond, 12 * time.Second
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Delay(oneWay, oneWay)
@@ -308,9 +318,10 @@ func TestShortestLease(t *testing.T) {
 	}, func(o *chubby.Options) { o.HeartbeatTimeout = time.Second })
 }
 
-// Close ends contexts before it asks the cell, frees locks without lock-delay, and takes ephemeral entries with it. It
-// goes on in the background when its ctx ends.
+// Close ends contexts before it asks the cell, frees locks without lock-delay, and takes ephemeral
+// entries with it. It goes on in the background when its ctx ends.
 func TestSessionClose(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		for round := range 2 {
 			s, err := cell.Node(0).NewSession(t.Context(), chubby.SessionOptions{})
@@ -355,6 +366,7 @@ func TestSessionClose(t *testing.T) {
 
 // States ends with its ctx, and begins with what is.
 func TestStates(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		s, err := cell.Node(0).NewSession(t.Context(), chubby.SessionOptions{})
 		if err != nil {
@@ -383,6 +395,7 @@ func TestStates(t *testing.T) {
 
 // The default session is replaced after it expired; a lock of the old one is gone.
 func TestDefaultSessionIsReplaced(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Node(0)
 		s, err := n.Session(t.Context())

@@ -50,8 +50,8 @@ func TestNodeOutlivesALackOfDescriptors(t *testing.T) {
 	}
 }
 
-// takeDescriptors takes all file descriptors but a few. Once somebody uses these, it also takes each
-// one that becomes free.
+// takeDescriptors takes all file descriptors but a few. Once somebody uses these, it also takes
+// each one that becomes free.
 func takeDescriptors(ctx context.Context, few int) (release func()) {
 	var files []*os.File
 	take := func() bool {

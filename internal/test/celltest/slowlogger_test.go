@@ -29,9 +29,10 @@ func (l hungLog) Handle(context.Context, slog.Record) error {
 	return nil
 }
 
-// A client is cut off from the cell while its program's logger hangs. Before somebody else gets its lock, the function that holds it has
-// been told.
+// A client is cut off from the cell while its program's logger hangs. Before somebody else gets its
+// lock, the function that holds it has been told.
 func TestHolderIsToldThoughLoggerHangs(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
 		log := newHungLog()

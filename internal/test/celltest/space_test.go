@@ -22,7 +22,8 @@ const (
 	looked  = 2 * time.Second // after which every node has looked at its disk
 )
 
-// setFree changes what is left on the disks of some nodes, and waits until they know, and the cell leader of them.
+// setFree changes what is left on the disks of some nodes, and waits until they know, and the cell
+// leader of them.
 func setFree(cell *chubbytest.Cell, bytes int64, nodes ...int) {
 	for _, i := range nodes {
 		cell.SetFree(i, bytes)
@@ -30,8 +31,10 @@ func setFree(cell *chubbytest.Cell, bytes int64, nodes ...int) {
 	time.Sleep(looked)
 }
 
-// Below the floor nothing is added, and everything that gives something back goes on. Above it all goes on by itself.
+// Below the floor nothing is added, and everything that gives something back goes on. Above it all
+// goes on by itself.
 func TestNoSpace(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Leader()
 		mustSet(t, n, "/n", "1")
@@ -92,8 +95,10 @@ func TestNoSpace(t *testing.T) {
 	})
 }
 
-// Below the reserve nothing is written. What gives something back waits, and is done when there is room.
+// Below the reserve nothing is written. What gives something back waits, and is done when there is
+// room.
 func TestNoSpaceReserve(t *testing.T) {
+	t.Parallel()
 	const lease = 2 * time.Second
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		const holder = 0
@@ -131,8 +136,10 @@ func TestNoSpaceReserve(t *testing.T) {
 	}, func(o *chubby.Options) { o.SessionLease = lease })
 }
 
-// A leader without room hands over to a voter with room that has caught up, and to no other. If there is none it stays.
+// A leader without room hands over to a voter with room that has caught up, and to no other. If
+// there is none it stays.
 func TestNoSpaceHandsOver(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		old := cell.Index(cell.Leader())
 		low, ample := others(3, old)[0], others(3, old)[1]
@@ -218,8 +225,8 @@ func TestNoSpaceOnDisk(t *testing.T) {
 	}
 }
 
-// A cell fills its disk by itself. When that is deleted it goes on, without a restart and though nothing is written meanwhile:
-// what the snapshots took is given back.
+// A cell fills its disk by itself. When that is deleted it goes on, without a restart and though
+// nothing is written meanwhile: what the snapshots took is given back.
 func TestNoSpaceByItself(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -278,6 +285,7 @@ func TestNoSpaceByItself(t *testing.T) {
 
 // A snapshot that is to give back room, and finds none itself, is not tried again all the time.
 func TestSnapshotsWithoutRoomRest(t *testing.T) {
+	t.Parallel()
 	var full atomic.Bool
 	var tries atomic.Int64
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {

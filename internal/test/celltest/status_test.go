@@ -11,8 +11,10 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// Every field of Status is what the calls before it made it, on every node, and stays so when the node has stopped.
+// Every field of Status is what the calls before it made it, on every node, and stays so when the
+// node has stopped.
 func TestStatusTells(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Index(cell.Leader())
 		mustSet(t, cell.Node(0), "/d/a", "1")
@@ -101,6 +103,7 @@ func TestStatusTells(t *testing.T) {
 
 // A node of a cell that is not founded yet has a Status too, and so has one that was stopped then.
 func TestStatusBeforeFounding(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		for i := range 3 {
 			cell.Stop(i)

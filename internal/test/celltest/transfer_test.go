@@ -14,6 +14,7 @@ import (
 
 // Leadership goes round under load, to a named member and to the best, and writes hardly notice.
 func TestTransferUnderLoad(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		for _, n := range cell.Nodes() {
 			if err := n.WaitReady(within(t, time.Minute)); err != nil {
@@ -57,6 +58,7 @@ func TestTransferUnderLoad(t *testing.T) {
 
 // A transfer to who cannot lead is refused in bounded time, and the cell goes on as before.
 func TestTransferRefused(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		nonvoter := cell.Node(cell.Add(func(o *chubby.Options) { o.Nonvoter = true }))
 		if err := nonvoter.WaitReady(within(t, time.Minute)); err != nil {
@@ -94,6 +96,7 @@ func TestTransferRefused(t *testing.T) {
 
 // In a cell of one there is nobody to hand over to.
 func TestTransferAlone(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		if err := cell.Leader().TransferLeadership(within(t, time.Minute), ""); !errors.Is(err, chubby.ErrConflict) {
 			t.Errorf("transfer without another voter: %v", err)
@@ -104,6 +107,7 @@ func TestTransferAlone(t *testing.T) {
 
 // A nonvoter can do all that a member can, has the whole state, and is no part of any majority.
 func TestNonvoter(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 2, func(t *testing.T, cell *chubbytest.Cell) {
 		for i := range 300 {
 			mustSet(t, cell.Node(i%2), fmt.Sprintf("/k%d", i), strings.Repeat("x", 1<<10))
@@ -177,6 +181,7 @@ func TestVoteOnlyWhenCaughtUp(t *testing.T) {
 }
 
 func TestAddRefused(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		stray := cell.Add(func(o *chubby.Options) { o.Join = nil })                          // founds a cell of its own
 		other := cell.Add(func(o *chubby.Options) { o.Cell = "other" })                      // wants another cell

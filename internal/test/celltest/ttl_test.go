@@ -35,8 +35,8 @@ func endOf(t *testing.T, c *chubby.Client, path string) time.Time {
 	}
 }
 
-// A file ends after its TTL, and not before, however fast the clocks of the cell leaders are and however often those change. What the
-// changes cost is told in the documentation of CreateOptions.
+// A file ends after its TTL, and not before, however fast the clocks of the cell leaders are and
+// however often those change. What the changes cost is told in the documentation of CreateOptions.
 func TestTTLOverLeaderChanges(t *testing.T) {
 	t.Parallel()
 	const ttl = 90 * time.Second
@@ -54,12 +54,14 @@ func TestTTLOverLeaderChanges(t *testing.T) {
 			cell.Restart(i)
 		}
 		end := endOf(t, cell.Leader().Client, "/a")
-		// In 20 s a leader has told the state the time after 1, 3, 7 and 15 s: it takes 5 s with it, and an election a few more.
+		// In 20 s a leader has told the state the time after 1, 3, 7 and 15 s: it takes 5 s with
+		// it, and an election a few more.
 		wantBetween(t, "ended", end.Sub(start), ttl, ttl+ttl/49+4*12*time.Second)
 	}, calm)
 }
 
-// What was decided about a file says nothing about another one at its path, a held lock keeps its file, and a cache drops it.
+// What was decided about a file says nothing about another one at its path, a held lock keeps its
+// file, and a cache drops it.
 func TestTTLOfOthers(t *testing.T) {
 	t.Parallel()
 	const ttl = 10 * time.Second
@@ -92,6 +94,7 @@ func TestTTLOfOthers(t *testing.T) {
 
 // A file of a backup has the time left that it had then.
 func TestTTLOfRestored(t *testing.T) {
+	t.Parallel()
 	const ttl = time.Minute
 	inBubble(t, 1, func(t *testing.T, _ *chubbytest.Cell) {
 		old := openNode(t, chubby.Options{})
@@ -112,9 +115,11 @@ func TestTTLOfRestored(t *testing.T) {
 	})
 }
 
-// While one member has a release that does not know files with a TTL, nobody makes one: not through that member, not through another,
-// and nothing is in the log of it. Nor does that member give clients the contents of a directory; the others do.
+// While one member has a release that does not know files with a TTL, nobody makes one: not through
+// that member, not through another, and nothing is in the log of it. Nor does that member give
+// clients the contents of a directory; the others do.
 func TestTTLNeedsEveryMember(t *testing.T) {
+	t.Parallel()
 	old := uint32(level.Contents - 1)
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()

@@ -58,7 +58,8 @@ func (p *puller) end(want error) error {
 	return err
 }
 
-// brief writes an event as "modified /a@7=x", with "+" behind it when others of its revision follow.
+// brief writes an event as "modified /a@7=x", with "+" behind it when others of its revision
+// follow.
 func brief(e chubby.Event) string {
 	s := fmt.Sprintf("%v %s@%d", e.Kind, e.Path, e.Revision)
 	if e.Entry.Data != nil {
@@ -87,9 +88,10 @@ func watch(t *testing.T, n *chubby.Node, path string, o chubby.WatchOptions) *pu
 	return pull(t, n.Watch(within(t, time.Minute), path, o))
 }
 
-// Every call that changes something says so, to whom it concerns, in the order in which it happens, with the entry as it
-// is afterwards; those of one revision are marked.
+// Every call that changes something says so, to whom it concerns, in the order in which it happens,
+// with the entry as it is afterwards; those of one revision are marked.
 func TestWatchKinds(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		n, ctx := cell.Node(0), t.Context()
 		s, err := n.NewSession(ctx, chubby.SessionOptions{Name: "other"})
@@ -174,6 +176,7 @@ func TestWatchKinds(t *testing.T) {
 
 // An event's entry has the numbers that it has afterwards, and its bytes are the watcher's own.
 func TestWatchEntry(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Node(0)
 		p, q := watch(t, n, "/x", chubby.WatchOptions{}), watch(t, n, "/x", chubby.WatchOptions{})
@@ -203,8 +206,9 @@ func TestWatchEntry(t *testing.T) {
 	})
 }
 
-// gather loops over a watch until the event at path, and gives what came before it and the changes of the leader apart.
-// It wants revisions in order, More where it belongs, and what an event tells of readable when it comes.
+// gather loops over a watch until the event at path, and gives what came before it and the changes
+// of the leader apart. It wants revisions in order, More where it belongs, and what an event tells
+// of readable when it comes.
 func gather(t *testing.T, n *chubby.Node, seq iter.Seq2[chubby.Event, error], path string) (events []chubby.Event, led int) {
 	more, last := false, uint64(0)
 	for e, err := range seq {
@@ -255,9 +259,10 @@ func listBriefs(events []chubby.Event) []string {
 	return list
 }
 
-// Callers on all nodes change a few files at random, and take locks there, while nodes are cut off and frozen and leaders
-// change. Every watch on every node is to tell the same: what, done to an empty tree, gives the tree that there is in the
-// end, each acknowledged revision once, and a narrower watch exactly its part of it.
+// Callers on all nodes change a few files at random, and take locks there, while nodes are cut off
+// and frozen and leaders change. Every watch on every node is to tell the same: what, done to an
+// empty tree, gives the tree that there is in the end, each acknowledged revision once, and a
+// narrower watch exactly its part of it.
 func TestWatchModel(t *testing.T) {
 	t.Parallel()
 	seeds := []uint64{1, 2}
@@ -343,8 +348,9 @@ func watchModel(t *testing.T, cell *chubbytest.Cell, seed uint64) {
 		}
 	})
 	callers.Wait()
-	// What a caller gave up on may still be on its way, and what came behind the end would be missing in the events. By now no
-	// copy is sent again, and the cell is healed: in virtual time all that is under way arrives.
+	// What a caller gave up on may still be on its way, and what came behind the end would be
+	// missing in the events. By now no copy is sent again, and the cell is healed: in virtual time
+	// all that is under way arrives.
 	time.Sleep(10 * time.Second)
 	mustSet(t, cell.Node(0), "/end", "")
 	watchers.Wait()
@@ -417,8 +423,8 @@ func untilCanceled(seq iter.Seq2[chubby.Event, error]) iter.Seq2[chubby.Event, e
 	}
 }
 
-// compareTree wants what is below dir to be as in tree, and takes it out of there. What only directories and locks
-// change in an entry's numbers has no event of its own.
+// compareTree wants what is below dir to be as in tree, and takes it out of there. What only
+// directories and locks change in an entry's numbers has no event of its own.
 func compareTree(t *testing.T, n *chubby.Node, dir string, tree map[string]chubby.Entry) {
 	t.Helper()
 	list, err := n.List(within(t, time.Minute), dir)
@@ -482,8 +488,10 @@ func someChange(ctx context.Context, t *testing.T, n *chubby.Node, rng *rand.Ran
 	return 0
 }
 
-// A watch can begin at every revision of the past that the node remembers, and goes on with what is new without a seam.
+// A watch can begin at every revision of the past that the node remembers, and goes on with what is
+// new without a seam.
 func TestWatchFrom(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		rng := rand.New(rand.NewPCG(1, 1))
 		for range 100 {
@@ -544,9 +552,11 @@ func mustSetAt(t *testing.T, n *chubby.Node, path string) string {
 	return path
 }
 
-// A watch whose loop does not take its events is told that it lost some, once they are more than the node remembers, and
-// has held up nobody until then. Others that keep up, or have nothing to take, do not notice.
+// A watch whose loop does not take its events is told that it lost some, once they are more than
+// the node remembers, and has held up nobody until then. Others that keep up, or have nothing to
+// take, do not notice.
 func TestWatchLagged(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Node(0)
 		mustSet(t, n, "/first", "")
@@ -591,9 +601,11 @@ func TestWatchLagged(t *testing.T) {
 	})
 }
 
-// A node that was away for longer than the log goes back is sent a snapshot. What happened in between it never sees, so its
-// watches must end, even those that had nothing to take: they cannot know. Guards watchHub.jumped.
+// A node that was away for longer than the log goes back is sent a snapshot. What happened in
+// between it never sees, so its watches must end, even those that had nothing to take: they cannot
+// know. Guards watchHub.jumped.
 func TestWatchSnapshot(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		away := others(3, cell.Index(cell.Leader()))[0]
 		n := cell.Node(away)
@@ -649,9 +661,10 @@ func outgrow(t *testing.T, n *chubby.Node) {
 	}
 }
 
-// Watches go on through changes of the cell's leader, which they are told of, and through times in which their node is
-// cut off: what happened meanwhile comes later, and nothing is missing.
+// Watches go on through changes of the cell's leader, which they are told of, and through times in
+// which their node is cut off: what happened meanwhile comes later, and nothing is missing.
 func TestWatchLeaderChange(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/count", "0")
 		var watches []iter.Seq2[chubby.Event, error]
@@ -697,6 +710,7 @@ func TestWatchLeaderChange(t *testing.T) {
 
 // Without a leader nothing can be registered: the loop tells why.
 func TestWatchWithoutLeader(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		away := others(3, cell.Index(cell.Leader()))[0]
 		cell.Partition([]int{away}, others(3, away))
@@ -715,6 +729,7 @@ func TestWatchWithoutLeader(t *testing.T) {
 
 // A node that was cut off and finds the same leader again has nothing to tell.
 func TestWatchSameLeader(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Leader()
 		away := others(3, cell.Index(leader))[0]
@@ -744,9 +759,11 @@ func mustGet(t *testing.T, n *chubby.Node, path string) []byte {
 	return e.Data
 }
 
-// A watch is of what comes after its call. A node that lags knows only by asking what came before: without the read index
-// it would tell of writes that had been acknowledged when Watch was called. Guards the read in Client.watch.
+// A watch is of what comes after its call. A node that lags knows only by asking what came before:
+// without the read index it would tell of writes that had been acknowledged when Watch was called.
+// Guards the read in Client.watch.
 func TestWatchStartsAtReadIndex(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		lagging := others(3, cell.Index(cell.Leader()))[0]
 		n, other := cell.Node(lagging), cell.Node(others(3, lagging)[0])
@@ -778,8 +795,10 @@ func TestWatchStartsAtReadIndex(t *testing.T) {
 	})
 }
 
-// Once Watch has returned nothing is missed, whichever node acknowledges it; and what an event tells of is readable.
+// Once Watch has returned nothing is missed, whichever node acknowledges it; and what an event
+// tells of is readable.
 func TestWatchMissesNothing(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Delay(0, 3*time.Millisecond)
 		for i := range 200 {
@@ -803,6 +822,7 @@ func TestWatchMissesNothing(t *testing.T) {
 
 // However a watch ends, it ends with one error and is off the node's books.
 func TestWatchEnds(t *testing.T) {
+	t.Parallel()
 	const limit = 3
 	watchers := func(t *testing.T, n *chubby.Node, want int) {
 		t.Helper()
@@ -921,9 +941,10 @@ func TestWatchEnds(t *testing.T) {
 	}
 }
 
-// Ten thousand watches of one file, a hundred of which nobody loops over, get every change of it; and writes are
-// acknowledged meanwhile as if there were none.
+// Ten thousand watches of one file, a hundred of which nobody loops over, get every change of it;
+// and writes are acknowledged meanwhile as if there were none.
 func TestWatchMany(t *testing.T) {
+	t.Parallel()
 	const many, changes = 10_000, 10
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Node(0)

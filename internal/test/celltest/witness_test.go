@@ -97,6 +97,7 @@ func inTwo(t *testing.T, r *register, f func(t *testing.T, cell *chubbytest.Cell
 
 // Two nodes and a register survive the loss of either, one after the other, and lose nothing.
 func TestWitness(t *testing.T) {
+	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
 		for i, who := range []string{"leader", "follower", "leader", "leader", "follower"} {
@@ -130,6 +131,7 @@ func TestWitness(t *testing.T) {
 
 // Who returns while the other one is down has to wait for it: that one was alone.
 func TestWitnessKeepsTheOldOneOut(t *testing.T) {
+	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Crash(1)
@@ -152,6 +154,7 @@ func TestWitnessKeepsTheOldOneOut(t *testing.T) {
 
 // Cut off from each other, one of the two goes on, and the other does not.
 func TestWitnessPartition(t *testing.T) {
+	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
 		for round := range 5 {
@@ -174,8 +177,10 @@ func TestWitnessPartition(t *testing.T) {
 	})
 }
 
-// While both live the register is only looked at. When it is away nothing happens, for longer than anything waits.
+// While both live the register is only looked at. When it is away nothing happens, for longer than
+// anything waits.
 func TestWitnessAway(t *testing.T) {
+	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
 		before, term := r.note(t), cell.Leader().Status().Term
@@ -199,8 +204,10 @@ func TestWitnessAway(t *testing.T) {
 	}, func(o *chubby.Options) { o.HeartbeatTimeout = time.Second }) // or the test would take long
 }
 
-// Who has lost his disk gets a fresh one, which takes the place of the old one, and from then on the other may be lost.
+// Who has lost his disk gets a fresh one, which takes the place of the old one, and from then on
+// the other may be lost.
 func TestWitnessReplace(t *testing.T) {
+	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
 		for i := range 3 {
@@ -218,8 +225,10 @@ func TestWitnessReplace(t *testing.T) {
 	})
 }
 
-// A node had the witness's vote, and did not stand: its leader was back. When that node is lost, the leader must not be.
+// A node had the witness's vote, and did not stand: its leader was back. When that node is lost,
+// the leader must not be.
 func TestWitnessStrayVote(t *testing.T) {
+	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Index(cell.Leader())
@@ -235,8 +244,10 @@ func TestWitnessStrayVote(t *testing.T) {
 	})
 }
 
-// The leader refuses a pre-vote, and dies: that it answered then keeps nobody from asking the witness.
+// The leader refuses a pre-vote, and dies: that it answered then keeps nobody from asking the
+// witness.
 func TestWitnessAfterRefusal(t *testing.T) {
+	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Index(cell.Leader())
@@ -252,6 +263,7 @@ func TestWitnessAfterRefusal(t *testing.T) {
 
 // A register that was lost, or set back, is another witness.
 func TestWitnessLost(t *testing.T) {
+	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
 		old := r.note(t)
@@ -274,6 +286,7 @@ func TestWitnessLost(t *testing.T) {
 
 // A third node drives the witness out, and its loss is survived as in any cell of three.
 func TestWitnessGivesWay(t *testing.T) {
+	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
@@ -291,8 +304,10 @@ func TestWitnessGivesWay(t *testing.T) {
 	}, func(o *chubby.Options) { o.Witness = r })
 }
 
-// A leader whose disk hangs answers, refuses its vote to everybody, and can do nothing. The other node takes over.
+// A leader whose disk hangs answers, refuses its vote to everybody, and can do nothing. The other
+// node takes over.
 func TestWitnessStalledLeader(t *testing.T) {
+	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Index(cell.Leader())
@@ -309,6 +324,7 @@ func TestWitnessStalledLeader(t *testing.T) {
 
 // Who is back becomes a holder although writes never pause.
 func TestWitnessUnderLoad(t *testing.T) {
+	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx, stop := context.WithCancel(t.Context())
@@ -333,8 +349,10 @@ func TestWitnessUnderLoad(t *testing.T) {
 	})
 }
 
-// The register is away when the other node returns, and that one is lost again: who was alone goes on, and asks nobody.
+// The register is away when the other node returns, and that one is lost again: who was alone goes
+// on, and asks nobody.
 func TestWitnessAwayAtReturn(t *testing.T) {
+	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Crash(1)
@@ -348,8 +366,10 @@ func TestWitnessAwayAtReturn(t *testing.T) {
 	})
 }
 
-// A node whose disk hangs answers, and takes no entry. The other one goes on without it, whichever leads.
+// A node whose disk hangs answers, and takes no entry. The other one goes on without it, whichever
+// leads.
 func TestWitnessHangingDisk(t *testing.T) {
+	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
 		for _, who := range []string{"follower", "leader"} {

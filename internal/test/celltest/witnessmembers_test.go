@@ -15,9 +15,10 @@ func hasVoters(want int) func(chubby.Status) bool {
 	}
 }
 
-// A third node has just got its vote, and the witness still has its own. Any one node may fail, also
-// if the third node has more of the log than the old follower.
+// A third node has just got its vote, and the witness still has its own. Any one node may fail,
+// also if the third node has more of the log than the old follower.
 func TestWitnessWhileCellGrows(t *testing.T) {
+	t.Parallel()
 	for _, lost := range []string{"leader", "follower", "new node", "leader, ahead of the follower"} {
 		t.Run(lost, func(t *testing.T) {
 			inPair(t, func(t *testing.T, p testPair) {
@@ -45,6 +46,7 @@ func TestWitnessWhileCellGrows(t *testing.T) {
 
 // A machine is swapped. The cell leader dies at the moment at which the old node has been removed.
 func TestWitnessWhileNodeMoves(t *testing.T) {
+	t.Parallel()
 	for _, pause := range []time.Duration{0, time.Second} {
 		inPair(t, func(t *testing.T, p testPair) {
 			third := p.Add()
@@ -61,6 +63,7 @@ func TestWitnessWhileNodeMoves(t *testing.T) {
 
 // With AutoReplace a spare takes the place of a dead node, which is removed. The witness stays.
 func TestWitnessWithSpare(t *testing.T) {
+	t.Parallel()
 	for at := time.Duration(0); at < 200*time.Millisecond; at += 70 * time.Millisecond {
 		inPair(t, func(t *testing.T, p testPair) {
 			spare := p.Add(func(o *chubby.Options) { o.Nonvoter = true })
@@ -75,8 +78,10 @@ func TestWitnessWithSpare(t *testing.T) {
 	}
 }
 
-// A witness that no node has in its settings loses its vote. So three nodes outlive the loss of one.
+// A witness that no node has in its settings loses its vote. So three nodes outlive the loss of
+// one.
 func TestWitnessDropped(t *testing.T) {
+	t.Parallel()
 	dropped := false
 	inPair(t, func(t *testing.T, p testPair) {
 		dropped = true
@@ -95,9 +100,10 @@ func TestWitnessDropped(t *testing.T) {
 	})
 }
 
-// A third node without the register joins a pair. Status says that it is ready only when the witness has
-// lost its vote, which would be a fourth one that the node cannot get.
+// A third node without the register joins a pair. Status says that it is ready only when the
+// witness has lost its vote, which would be a fourth one that the node cannot get.
 func TestWitnessGoesBeforeThirdNodeIsReady(t *testing.T) {
+	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
 		third := p.Node(p.Add(func(o *chubby.Options) { o.Witness = nil }))
 		awaitStatus(t, third, time.Minute, "the third node is ready", func(s chubby.Status) bool {
@@ -109,9 +115,10 @@ func TestWitnessGoesBeforeThirdNodeIsReady(t *testing.T) {
 	})
 }
 
-// A third node gets its vote while the leader is alone with the witness. It is ready only when the leader
-// may go, which the witness, as a fourth voter that names only the leader, would prevent.
+// A third node gets its vote while the leader is alone with the witness. It is ready only when the
+// leader may go, which the witness, as a fourth voter that names only the leader, would prevent.
 func TestWitnessAloneKeepsThirdNodeUnready(t *testing.T) {
+	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
 		for range 4 { // a line that flaps keeps the other node from being a holder for seconds
 			p.Partition([]int{p.other})
@@ -128,6 +135,7 @@ func TestWitnessAloneKeepsThirdNodeUnready(t *testing.T) {
 
 // Two replicas without disks are both restarted, and found a new cell. It takes the register over.
 func TestWitnessAfterDisklessRestart(t *testing.T) {
+	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
 		p.Crash(0)
 		p.Crash(1)

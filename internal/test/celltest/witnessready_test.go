@@ -60,7 +60,8 @@ type testPair struct {
 	lead, other int
 }
 
-// inPair runs f when either node may fail. All nodes are crashed afterwards, so the cell may stand still.
+// inPair runs f when either node may fail. All nodes are crashed afterwards, so the cell may stand
+// still.
 func inPair(t *testing.T, f func(t *testing.T, p testPair), opts ...func(*chubby.Options)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -90,24 +91,25 @@ func awaitReady(t *testing.T, n *chubby.Node) {
 }
 
 // awaitStatus waits until the status of a node is as wanted.
-func awaitStatus(t *testing.T, n *chubby.Node, patience time.Duration, want string, is func(chubby.Status) bool) {
+func awaitStatus(t *testing.T, n *chubby.Node, timeout time.Duration, want string, is func(chubby.Status) bool) {
 	t.Helper()
 	for began := time.Now(); !is(n.Status()); time.Sleep(max(time.Since(began)/20, time.Millisecond)) {
-		if time.Since(began) > patience {
+		if time.Since(began) > timeout {
 			s := n.Status()
-			t.Fatalf("after %v, want that %s: %s is %s, waits for %q, witness %+v, members %+v", patience, want, s.ID, s.Role, s.Waits, s.Witness, s.Members)
+			t.Fatalf("after %v, want that %s: %s is %s, waits for %q, witness %+v, members %+v", timeout, want, s.ID, s.Role, s.Waits, s.Witness, s.Members)
 		}
 	}
 }
 
-func awaitTolerance(t *testing.T, leader *chubby.Node, patience time.Duration) {
+func awaitTolerance(t *testing.T, leader *chubby.Node, timeout time.Duration) {
 	t.Helper()
-	awaitStatus(t, leader, patience, "one node may fail", func(s chubby.Status) bool { return s.Tolerated == 1 })
+	awaitStatus(t, leader, timeout, "one node may fail", func(s chubby.Status) bool { return s.Tolerated == 1 })
 }
 
-// Each way of saying "the other node may go" is taken at its word, at the very moment: in a new cell,
-// after a restart, and after a partition.
+// Each way of saying "the other node may go" is taken at its word, at the very moment: in a new
+// cell, after a restart, and after a partition.
 func TestWitnessReadyIsTrue(t *testing.T) {
+	t.Parallel()
 	promises := map[string]func(t *testing.T, p testPair){
 		"WaitReady": func(t *testing.T, p testPair) { awaitReady(t, p.Node(p.other)) },
 		"Ready": func(t *testing.T, p testPair) {
@@ -159,6 +161,7 @@ func TestWitnessReadyIsTrue(t *testing.T) {
 
 // An outage of the store takes no node out of service, and keeps none from starting.
 func TestWitnessOutageLeavesNodesReady(t *testing.T) {
+	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
 		p.store.change(func() { p.store.down = true })
 		time.Sleep(time.Minute)
@@ -174,6 +177,7 @@ func TestWitnessOutageLeavesNodesReady(t *testing.T) {
 
 // A rolling update that adds the witness gets past its first node.
 func TestWitnessIsAddedNodeByNode(t *testing.T) {
+	t.Parallel()
 	store, updated := new(gatedRegister), make(map[string]bool)
 	inBubble(t, 2, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Index(cell.Leader())
@@ -191,9 +195,10 @@ func TestWitnessIsAddedNodeByNode(t *testing.T) {
 	})
 }
 
-// A node that may read the register and not write it says so before it has to take over: at its start,
-// and when it loses the right later.
+// A node that may read the register and not write it says so before it has to take over: at its
+// start, and when it loses the right later.
 func TestWitnessReadOnly(t *testing.T) {
+	t.Parallel()
 	for _, restart := range []bool{true, false} {
 		inPair(t, func(t *testing.T, p testPair) {
 			p.store.setGate(func(_ context.Context, node string, writes bool) error {
@@ -224,9 +229,10 @@ func TestWitnessReadOnly(t *testing.T) {
 	}
 }
 
-// A node with a slower disk becomes a holder again under load: if it keeps pace a little behind, and
-// if the leader alone writes faster than it can follow.
+// A node with a slower disk becomes a holder again under load: if it keeps pace a little behind,
+// and if the leader alone writes faster than it can follow.
 func TestWitnessSlowerNode(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct{ disk, pause time.Duration }{
 		{20 * time.Millisecond, 10 * time.Millisecond},
 		{100 * time.Millisecond, 4 * time.Millisecond},
@@ -252,6 +258,7 @@ func TestWitnessSlowerNode(t *testing.T) {
 
 // Restarts that are more than a minute apart are no flapping: the node counts again at once.
 func TestWitnessRareRestarts(t *testing.T) {
+	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
 		for range 5 {
 			time.Sleep(70 * time.Second)

@@ -20,8 +20,8 @@ var (
 
 const interval = time.Minute
 
-// schedule runs three schedulers with the same job for 20 intervals. They start apart from each other, as in a rolling update, and
-// in the middle one is gone. It returns when the job ran.
+// schedule runs three schedulers with the same job for 20 intervals. They start apart from each
+// other, as in a rolling update, and in the middle one is gone. It returns when the job ran.
 func schedule(t *testing.T, cell *chubbytest.Cell, option func(i int) gocron.JobOption, scheduler func(i int) gocron.SchedulerOption) (runs []time.Time) {
 	t.Helper()
 	var mu sync.Mutex
@@ -70,7 +70,8 @@ func schedule(t *testing.T, cell *chubbytest.Cell, option func(i int) gocron.Job
 	return runs
 }
 
-// check wants a run in each interval but for what a crash costs, and all of them apart but for so many.
+// check wants a run in each interval but for what a crash costs, and all of them apart but for so
+// many.
 func check(t *testing.T, runs []time.Time, close int) {
 	t.Helper()
 	for i := 1; i < len(runs); i++ {

@@ -3,7 +3,6 @@ package main
 import (
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 )
@@ -16,6 +15,7 @@ func TestList(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	sources := make(map[string]string) // of the tests, by package
 	seen := make(map[string]bool)
 	for _, m := range all {
 		if seen[m.name] {
@@ -25,23 +25,32 @@ func TestList(t *testing.T) {
 		if _, err := m.changed(); err != nil {
 			t.Errorf("%s: %v", m.name, err)
 		}
-		files, err := filepath.Glob(filepath.Join(m.pkg, "*_test.go"))
-		if err != nil {
-			t.Fatal(err)
+		if sources[m.pkg] == "" {
+			sources[m.pkg] = readTests(t, m.pkg)
 		}
-		exists := false
-		for _, file := range files {
-			text, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			exists = exists || regexp.MustCompile(`(?m)^func `+m.test+`\(`).Match(text)
-		}
-		if !exists {
+		if !strings.Contains(sources[m.pkg], "\nfunc "+m.test+"(") {
 			t.Errorf("%s: no test %s in %s", m.name, m.test, m.pkg)
 		}
 	}
 	t.Logf("%d mutants", len(all))
+}
+
+// readTests returns the text of all test files in dir.
+func readTests(t *testing.T, dir string) string {
+	t.Helper()
+	files, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var all strings.Builder
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all.Write(text)
+	}
+	return all.String()
 }
 
 // Tests of nested modules are run where they are.

@@ -30,14 +30,16 @@ func probe(ctx context.Context, n *chubby.Node) error {
 	return err
 }
 
-// forceProbe brings such a command into the log of the cell that n leads, whatever the cell's level is.
+// forceProbe brings such a command into the log of the cell that n leads, whatever the cell's level
+// is.
 func forceProbe(n *chubby.Node) bool {
 	entry := command.AppendEntryHeader(nil, 1, 1, 1)
 	entry = command.AppendEntryCommand(entry, command.Append(nil, &command.Command{Kind: command.KindProbe}))
 	return memberOf(n).Raft().ApplyLog(raft.Log{Data: entry}, 0).Error() == nil
 }
 
-// flipBit changes a bit of the entry at path in the memory of n, as a bad machine would. Nothing may happen there meanwhile.
+// flipBit changes a bit of the entry at path in the memory of n, as a bad machine would. Nothing
+// may happen there meanwhile.
 func flipBit(n *chubby.Node, path string) {
 	e, _ := memberOf(n).Root().Get(path)
 	e.Data[0] ^= 1
@@ -51,7 +53,8 @@ func damageLog(n *chubby.Node, index uint64) {
 // forgetMarks makes n a member of a release that does not know the question for its marks.
 func forgetMarks(n *chubby.Node) { hook.Part[*transport.Transport](n).Handle(wire.KindMarks, nil) }
 
-// barrier has raft's main goroutine write an entry that it waits for: with a disk that hangs, it hangs.
+// barrier has raft's main goroutine write an entry that it waits for: with a disk that hangs, it
+// hangs.
 func barrier(n *chubby.Node) { memberOf(n).Raft().Barrier(0) }
 
 // levelOf is the cell's feature level as n knows it.

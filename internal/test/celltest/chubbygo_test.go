@@ -17,10 +17,11 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// What ChubbyGo got wrong, one test for each defect that no other test is about already. The list, with the numbers
-// that stand in the names, is in docs/internals/chubbygo.md.
+// What ChubbyGo got wrong, one test for each defect that no other test is about already. The list,
+// with the numbers that stand in the names, is in docs/internals/chubbygo.md.
 
-// append1 appends to a file, whoever else does: the way of those who need what ChubbyGo's Append promised.
+// append1 appends to a file, whoever else does: the way of those who need what ChubbyGo's Append
+// promised.
 func append1(ctx context.Context, c *chubby.Client, path, text string) error {
 	for {
 		e, err := c.Get(ctx, path)
@@ -35,8 +36,10 @@ func append1(ctx context.Context, c *chubby.Client, path, text string) error {
 	}
 }
 
-// Append overwrote what was there. There is none here; whoever reads and then writes under a condition loses nothing.
+// Append overwrote what was there. There is none here; whoever reads and then writes under a
+// condition loses nothing.
 func TestD1AppendKeepsWhatIsThere(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		var wg sync.WaitGroup
 		for i := range 3 {
@@ -67,9 +70,10 @@ func TestD1AppendKeepsWhatIsThere(t *testing.T) {
 	})
 }
 
-// A lock with a timeout released whoever held it when the time was over, on each replica by itself. Here the end names
-// the grant: it is over for that one, everywhere, and nobody else's.
+// A lock with a timeout released whoever held it when the time was over, on each replica by itself.
+// Here the end names the grant: it is over for that one, everywhere, and nobody else's.
 func TestD3TimedLockFreesNoLaterHolder(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		const hold = time.Second
 		for round := range 3 {
@@ -96,9 +100,11 @@ func TestD3TimedLockFreesNoLaterHolder(t *testing.T) {
 	})
 }
 
-// The snapshot had the values only: who restarted had forgotten all locks. Here all nodes but the holder's are restarted
-// from snapshots, and lead after that, and the lock is still held under the same generation.
+// The snapshot had the values only: who restarted had forgotten all locks. Here all nodes but the
+// holder's are restarted from snapshots, and lead after that, and the lock is still held under the
+// same generation.
 func TestD5SnapshotsKeepLocksAndSessions(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		holder := others(3, cell.Index(cell.Leader()))[0]
 		l := mustLock(t, cell.Node(holder), "/l")
@@ -156,9 +162,10 @@ func sessionID(t *testing.T, n *chubby.Node) chubby.SessionID {
 	return s.ID()
 }
 
-// Everything was global, so a process could have one server of one cell. Here it has two cells of five, in which the
-// same paths, locks and node names mean different things.
+// Everything was global, so a process could have one server of one cell. Here it has two cells of
+// five, in which the same paths, locks and node names mean different things.
 func TestD6CellsShareNothing(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cells := []*chubbytest.Cell{chubbytest.NewCell(t, 5), chubbytest.NewCell(t, 5)}
 		var locks []*chubby.Lock
@@ -177,8 +184,10 @@ func TestD6CellsShareNothing(t *testing.T) {
 	})
 }
 
-// A holder that crashed with timeout 0 kept its lock for ever. Here its session ends, and the lock goes on.
+// A holder that crashed with timeout 0 kept its lock for ever. Here its session ends, and the lock
+// goes on.
 func TestD11CrashedHolderFreesItsLock(t *testing.T) {
+	t.Parallel()
 	const lease = 2 * time.Second
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		crashed := others(3, cell.Index(cell.Leader()))[0]
@@ -190,8 +199,10 @@ func TestD11CrashedHolderFreesItsLock(t *testing.T) {
 	}, func(o *chubby.Options) { o.SessionLease = lease })
 }
 
-// FastGet on a leader that had been deposed gave old values without a word. It may give them here too, and says how old.
+// FastGet on a leader that had been deposed gave old values without a word. It may give them here
+// too, and says how old.
 func TestD13OldReadsCarryTheirAge(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "old")
 		deposed := cell.Index(cell.Leader())
@@ -240,9 +251,11 @@ func TestD14AbsentIsNotEmpty(t *testing.T) {
 	}
 }
 
-// The bound of an Add was lost on the wire, so followers computed another value than the leader, and an Add could
-// subtract. That the states are equal is compared by their hashes when the cell is closed.
+// The bound of an Add was lost on the wire, so followers computed another value than the leader,
+// and an Add could subtract. That the states are equal is compared by their hashes when the cell is
+// closed.
 func TestD15BoundsAreTheSameEverywhere(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/n", "5")
 		var wg sync.WaitGroup
@@ -284,9 +297,10 @@ func TestD15BoundsAreTheSameEverywhere(t *testing.T) {
 	})
 }
 
-// A compare-and-swap whose answer was lost was tried again and done twice. Here cell leaders crash after they executed
-// what was asked and before they could say so.
+// A compare-and-swap whose answer was lost was tried again and done twice. Here cell leaders crash
+// after they executed what was asked and before they could say so.
 func TestD16RetriesAreDoneOnce(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/n", "0")
 		const rounds, callers = 5, 4
@@ -338,9 +352,11 @@ func awayFrom(t *testing.T, cell *chubbytest.Cell, i int) (leader int) {
 	return leader
 }
 
-// An Acquire whose answer was lost was answered with Duplicate when it was tried again, which counted as a failure; and
-// nobody ever released the lock. Here the second copy gets the first one's grant.
+// An Acquire whose answer was lost was answered with Duplicate when it was tried again, which
+// counted as a failure; and nobody ever released the lock. Here the second copy gets the first
+// one's grant.
 func TestD17LostAnswerOfAGrant(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		const caller = 0
 		leader := awayFrom(t, cell, caller)
@@ -379,9 +395,10 @@ func TestD17LostAnswerOfAGrant(t *testing.T) {
 	})
 }
 
-// What the cell remembered of commands was kept for ever, by ids that could collide. It belongs to sessions here, and
-// goes with them.
+// What the cell remembered of commands was kept for ever, by ids that could collide. It belongs to
+// sessions here, and goes with them.
 func TestD19WhatIsRememberedGoes(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Leader()
 		size := func() int64 {
@@ -423,8 +440,10 @@ func TestD19WhatIsRememberedGoes(t *testing.T) {
 	})
 }
 
-// Every call gave up after 200 ms, whatever its caller wanted. Here its ctx says for how long: not shorter, not longer.
+// Every call gave up after 200 ms, whatever its caller wanted. Here its ctx says for how long: not
+// shorter, not longer.
 func TestD20CallsLastAsLongAsTheirContext(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
 		cell.Delay(150*time.Millisecond, 150*time.Millisecond) // 300 ms to the leader and back, and as much to a majority
@@ -452,4 +471,126 @@ func TestD20CallsLastAsLongAsTheirContext(t *testing.T) {
 			}
 		}
 	}, func(o *chubby.Options) { o.HeartbeatTimeout, o.SessionLease = 2*time.Second, time.Minute })
+}
+
+// Defects of ChubbyGo's handles; see defects_test.go.
+
+// The checksum was taken before the path was set, so all new files shared it, and anybody could
+// make it.
+func TestD7CheckDigitsDiffer(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
+		c := cell.Node(0).Client
+		seen := map[string]string{}
+		for i := range 50 {
+			text := openHandle(t, c, fmt.Sprintf("/f%d", i), chubby.HandleOptions{Create: true}).String()
+			digits := text[strings.LastIndexByte(text, ':')+1:]
+			if other := seen[digits]; other != "" {
+				t.Fatalf("%s and %s", text, other)
+			}
+			seen[digits] = text
+		}
+		// Nor can they be had from another cell, whatever is equal there: each draws its own key.
+		other := chubbytest.NewCell(t, 1).Node(0).Client
+		text := openHandle(t, other, "/f0", chubby.HandleOptions{Create: true}).String()
+		if seen[text[strings.LastIndexByte(text, ':')+1:]] != "" {
+			t.Error("two cells make the same digits")
+		}
+	})
+}
+
+// Release took any token that was not too small, and a read lock was a mere count: one reader
+// released another.
+func TestD9D10OnlyTheOwnerReleases(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		ctx := within(t, time.Minute)
+		o := chubby.HandleOptions{Create: true, Write: true}
+		a, b := openHandle(t, cell.Node(0).Client, "/f", o), openHandle(t, cell.Node(0).Client, "/f", o)
+		later := openHandle(t, cell.Node(1).Client, "/f", o)
+		first, err := a.Acquire(ctx, chubby.Exclusive)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := a.Release(ctx); err != nil {
+			t.Fatal(err)
+		}
+		next, err := later.Acquire(ctx, chubby.Exclusive)
+		if err != nil {
+			t.Fatal(err)
+		}
+		wantErr(t, "Release once more", a.Release(ctx), chubby.ErrNotHeld)
+		wantErr(t, "Unlock once more", first.Unlock(ctx), chubby.ErrNotHeld)
+		wantErr(t, "Release by one who never had it", b.Release(ctx), chubby.ErrNotHeld)
+		if err := next.GoneReason(); err != nil {
+			t.Error("the present holder lost it:", err)
+		}
+		if err := later.Release(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := a.Acquire(ctx, chubby.Shared); err != nil {
+			t.Fatal(err)
+		}
+		wantErr(t, "Release of another reader", b.Release(ctx), chubby.ErrNotHeld)
+		if _, err := later.TryAcquire(ctx, chubby.Exclusive); !errors.Is(err, chubby.ErrLockHeld) {
+			t.Error("a reader holds it, but:", err)
+		}
+	})
+}
+
+// Deleting a directory looked at its parent's children.
+func TestD12EmptyDirectoryGoes(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
+		ctx := within(t, time.Minute)
+		d := openHandle(t, cell.Node(0).Client, "/d", chubby.HandleOptions{Create: true, Dir: true, Write: true})
+		empty, err := d.Create(ctx, "empty", chubby.HandleOptions{Dir: true, Write: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := d.Create(ctx, "sibling", chubby.HandleOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		if err := empty.Delete(ctx); err != nil {
+			t.Error(err)
+		}
+		wantErr(t, "a directory with a child", d.Delete(ctx), chubby.ErrNotEmpty)
+	})
+}
+
+// Counts of those who have a file open never fell when one of them died, so a temporary file stayed
+// for ever.
+func TestD18CountsFallWithTheSession(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		ctx := within(t, 10*time.Minute)
+		lead := cell.Leader()
+		dies := 0
+		for i := range 3 {
+			if cell.Node(i) != lead {
+				dies = i
+			}
+		}
+		openHandle(t, cell.Node(dies).Client, "/only", chubby.HandleOptions{Create: true, Ephemeral: true})
+		openHandle(t, cell.Node(dies).Client, "/both", chubby.HandleOptions{Create: true, Ephemeral: true})
+		h := openHandle(t, lead.Client, "/both", chubby.HandleOptions{})
+		cell.Crash(dies)
+		for {
+			_, err := lead.Stat(ctx, "/only")
+			if errors.Is(err, chubby.ErrNotFound) {
+				break
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Second)
+		}
+		if _, err := h.GetStat(ctx); err != nil {
+			t.Error("a file went that is open:", err)
+		}
+		closeHandle(t, h)
+		_, err := lead.Stat(ctx, "/both")
+		wantErr(t, "Stat", err, chubby.ErrNotFound)
+		cell.Restart(dies)
+	})
 }

@@ -12,7 +12,64 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
 )
+
+// A line that breaks and comes back all the time does not have the register written to each time.
+func TestWitnessOnABadLine(t *testing.T) {
+	t.Parallel()
+	r := &register{takes: 5 * time.Millisecond}
+	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
+		before := r.note(t).Writes
+		for range 20 {
+			cell.Partition([]int{0}, []int{1})
+			time.Sleep(400 * time.Millisecond)
+			cell.Heal()
+			time.Sleep(800 * time.Millisecond)
+		}
+		if n := r.note(t).Writes - before; n == 0 || n > 12 {
+			t.Errorf("%d writes for 20 breaks", n)
+		}
+		r.await(t, 2)
+	})
+}
+
+// One node alone needs no witness, whether its register is there or not.
+func TestWitnessOfOneNode(t *testing.T) {
+	t.Parallel()
+	r := &register{takes: 5 * time.Millisecond}
+	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
+		if err := cell.Node(0).RemoveMember(within(t, time.Minute), "n1"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * lonely)
+		r.change(func() { r.down = true })
+		cell.Crash(0)
+		cell.Restart(0)
+		mustSet(t, cell.Node(0), "/a", "1")
+	})
+}
+
+const lonely = time.Minute // until such a node gives its witness up
+
+// While a node goes on alone its register is set back to an older value, by which the other one
+// could lead, too. It stops.
+func TestWitnessSetBackWhileAlone(t *testing.T) {
+	t.Parallel()
+	r := &register{takes: 5 * time.Millisecond}
+	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
+		old := r.value
+		cell.Crash(1)
+		mustSet(t, cell.Node(0), "/a", "1")
+		r.change(func() { r.value, r.writes = old, r.writes+1 })
+		time.Sleep(15 * time.Second)
+		if _, err := cell.Node(0).Set(within(t, 5*time.Second), "/a", nil); err == nil {
+			t.Error("it goes on")
+		}
+		cell.Restart(1) // both make a new witness
+		mustSet(t, cell.Node(0), "/a", "2")
+	})
+}
 
 // inDirs gives each node a directory below root.
 func inDirs(root string) func(*chubby.Options) {
@@ -22,6 +79,7 @@ func inDirs(root string) func(*chubby.Options) {
 // A node goes on alone and holds a lock. Then the register comes to name the other node, which a
 // partition hides from it. The first node stops taking calls, and the lock's context ends.
 func TestWitnessOverrules(t *testing.T) {
+	t.Parallel()
 	for _, cause := range []string{"set back", "recovered"} {
 		t.Run(cause, func(t *testing.T) {
 			root := t.TempDir()
@@ -50,9 +108,10 @@ func TestWitnessOverrules(t *testing.T) {
 	}
 }
 
-// Both nodes are stopped, and one starts first, from an older copy of its directory. It does not lead
-// by the witness. When the other node starts, nothing is lost.
+// Both nodes are stopped, and one starts first, from an older copy of its directory. It does not
+// lead by the witness. When the other node starts, nothing is lost.
 func TestWitnessRefusesOldDisk(t *testing.T) {
+	t.Parallel()
 	root := t.TempDir()
 	dir, copied := filepath.Join(root, "n0"), filepath.Join(root, "copy")
 	inPair(t, func(t *testing.T, p testPair) {
@@ -84,8 +143,10 @@ func TestWitnessRefusesOldDisk(t *testing.T) {
 	}, inDirs(root))
 }
 
-// Recovering a nonvoter asks the register. It is refused while one voter alone has the newest writes.
+// Recovering a nonvoter asks the register. It is refused while one voter alone has the newest
+// writes.
 func TestWitnessAskedForNonvoter(t *testing.T) {
+	t.Parallel()
 	for _, alone := range []bool{true, false} {
 		root := t.TempDir()
 		inPair(t, func(t *testing.T, p testPair) {
@@ -112,6 +173,7 @@ func TestWitnessAskedForNonvoter(t *testing.T) {
 
 // One request gets no answer when the cell leader has died. Writes stop for about a second longer.
 func TestWitnessLostRequest(t *testing.T) {
+	t.Parallel()
 	for _, write := range []bool{false, true} {
 		inPair(t, func(t *testing.T, p testPair) {
 			var lost atomic.Bool

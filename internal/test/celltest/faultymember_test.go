@@ -16,7 +16,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// front is a member as a dialled client sees it. It hands the client's calls to a node, with the faults that a test wants.
+// front is a member as a dialled client sees it. It hands the client's calls to a node, with the
+// faults that a test wants.
 type front struct {
 	*transport.Transport
 	node string      // its address

@@ -12,9 +12,10 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// Elections and locks with names that nest work in any order, from the first call in a new cell on, and what truly cannot
-// be is refused with the name of what is in the way.
+// Elections and locks with names that nest work in any order, from the first call in a new cell on,
+// and what truly cannot be is refused with the name of what is in the way.
 func TestNamesThatNest(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		names := []string{"/orders", "/orders/shard-1", "/orders/shard-1/writer"}
 		for _, order := range [][]int{{0, 1, 2}, {0, 2, 1}, {1, 0, 2}, {1, 2, 0}, {2, 0, 1}, {2, 1, 0}} {
@@ -88,6 +89,7 @@ func TestNamesThatNest(t *testing.T) {
 
 // A cell of two releases does what the older one does until all members have the new one.
 func TestNestInMixedCell(t *testing.T) {
+	t.Parallel()
 	levels := map[string]uint32{"n1": 1}
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
@@ -114,9 +116,11 @@ func TestNestInMixedCell(t *testing.T) {
 	}, func(o *chubby.Options) { o.Hooks.Level = levels[o.ID] })
 }
 
-// A session with very many ephemeral entries ends without holding anybody up: its lock is free at once, and its entries go
-// in steps, also when the cell leader changes on the way. Whoever writes meanwhile does not write into what is to vanish.
+// A session with very many ephemeral entries ends without holding anybody up: its lock is free at
+// once, and its entries go in steps, also when the cell leader changes on the way. Whoever writes
+// meanwhile does not write into what is to vanish.
 func TestEndOfLargeSession(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Leader()
 		s, err := n.NewSession(t.Context(), chubby.SessionOptions{Name: "large"})

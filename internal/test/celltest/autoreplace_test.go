@@ -24,8 +24,9 @@ func addSpare(t *testing.T, cell *chubbytest.Cell) *chubby.Node {
 	return n
 }
 
-// A dead voter is replaced by a node that waits, under load, and nothing is lost by it. One that only restarts is left
-// alone, and so are all while nothing is wrong. A replaced node that comes back learns that it was removed.
+// A dead voter is replaced by a node that waits, under load, and nothing is lost by it. One that
+// only restarts is left alone, and so are all while nothing is wrong. A replaced node that comes
+// back learns that it was removed.
 func TestAutoReplace(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -70,8 +71,8 @@ func TestAutoReplace(t *testing.T) {
 	}, autoReplace)
 }
 
-// Of five voters two are dead. They are replaced one after the other, also if there is a second node for it only later, and
-// never are there more voters than one too many.
+// Of five voters two are dead. They are replaced one after the other, also if there is a second
+// node for it only later, and never are there more voters than one too many.
 func TestAutoReplaceTwo(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 5, func(t *testing.T, cell *chubbytest.Cell) {
@@ -115,9 +116,11 @@ func TestAutoReplaceTwo(t *testing.T) {
 	}, autoReplace)
 }
 
-// A leader that finds one voter too many, and that one dead, goes on where its predecessor stopped, after it has seen for
-// itself for the whole time. So an even number of voters does not keep a dead one for ever.
+// A leader that finds one voter too many, and that one dead, goes on where its predecessor stopped,
+// after it has seen for itself for the whole time. So an even number of voters does not keep a dead
+// one for ever.
 func TestAutoReplaceGoesOn(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		addSpare(t, cell)
 		old := cell.Index(cell.Leader())
@@ -137,8 +140,10 @@ func TestAutoReplaceGoesOn(t *testing.T) {
 	}, autoReplace)
 }
 
-// Without a majority nothing changes, however long it takes; and without AutoReplace nothing ever does.
+// Without a majority nothing changes, however long it takes; and without AutoReplace nothing ever
+// does.
 func TestAutoReplaceNot(t *testing.T) {
+	t.Parallel()
 	for name, after := range map[string]time.Duration{"no majority": replaceAfter, "off": 0} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -159,9 +164,10 @@ func TestAutoReplaceNot(t *testing.T) {
 	}
 }
 
-// A spare whose disk hangs answers, and has everything while nothing is written. Were it given a vote, nothing could be
-// written any more. The next one gets it.
+// A spare whose disk hangs answers, and has everything while nothing is written. Were it given a
+// vote, nothing could be written any more. The next one gets it.
 func TestAutoReplaceNotByAHungDisk(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		addSpare(t, cell)
 		addSpare(t, cell)

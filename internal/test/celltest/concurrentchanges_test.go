@@ -11,9 +11,10 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// Members may be changed by several callers at once, on any member, and beside a node that has just joined and gets its vote:
-// each has its turn.
+// Members may be changed by several callers at once, on any member, and beside a node that has just
+// joined and gets its vote: each has its turn.
 func TestChangesAtOnce(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 5, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Index(cell.Leader())
 		rest := others(5, lead)
@@ -40,7 +41,8 @@ func TestChangesAtOnce(t *testing.T) {
 	})
 }
 
-// A change that has to wait for another one is done in its turn, whoever asks for it, and refused by nobody.
+// A change that has to wait for another one is done in its turn, whoever asks for it, and refused
+// by nobody.
 func TestChangeWaitsForItsTurn(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(ctx context.Context, n *chubby.Node) error{

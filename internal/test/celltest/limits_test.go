@@ -12,9 +12,11 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// A member was restarted with a smaller Limits.PathBytes, and a dialled client that is home there has a lock, or waits for
-// one, whose path is longer. What was begun under the old limits can be given up under the new ones, or the lock stays shut.
+// A member was restarted with a smaller Limits.PathBytes, and a dialled client that is home there
+// has a lock, or waits for one, whose path is longer. What was begun under the old limits can be
+// given up under the new ones, or the lock stays shut.
 func TestGivingUpUnderSmallerLimits(t *testing.T) {
+	t.Parallel()
 	path := strings.Repeat("/"+strings.Repeat("x", 99), 3)
 	for name, f := range map[string]func(t *testing.T, cell *chubbytest.Cell, c *chubby.Client, restart func()){
 		"Unlock": func(t *testing.T, _ *chubbytest.Cell, c *chubby.Client, restart func()) {

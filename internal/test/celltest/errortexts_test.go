@@ -4,17 +4,22 @@ import (
 	"context"
 	"errors"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A call that ends with its ctx while it waits for something else than a majority does not say that there is none: here for a
-// member that does not keep up, and for a client that is cut off and caches what is written.
+// A call that ends with its ctx while it waits for something else than a majority does not say that
+// there is none: here for a member that does not keep up, and for a client that is cut off and
+// caches what is written.
 func TestHealthyCellHasQuorum(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Leader()
 		learner := cell.Node(cell.Add(func(o *chubby.Options) { o.Nonvoter = true }))
@@ -42,8 +47,8 @@ func TestHealthyCellHasQuorum(t *testing.T) {
 	})
 }
 
-// A dialled client is told the same, without a question after its ctx has ended: another one, which caches what is written, is not
-// heard any more. When there is no majority, it still hears of that.
+// A dialled client is told the same, without a question after its ctx has ended: another one, which
+// caches what is written, is not heard any more. When there is no majority, it still hears of that.
 func TestHealthyCellHasQuorumForClients(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -78,8 +83,10 @@ func TestHealthyCellHasQuorumForClients(t *testing.T) {
 	})
 }
 
-// Who has less time than the lines take hears that, and not that the cell has lost its majority: people are woken for that.
+// Who has less time than the lines take hears that, and not that the cell has lost its majority:
+// people are woken for that.
 func TestShortDeadlineBlamesNobody(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Leader()
 		c, fresh := cell.Dial(), cell.Dial()
@@ -104,8 +111,10 @@ func TestShortDeadlineBlamesNobody(t *testing.T) {
 	})
 }
 
-// A call for a lock that ends with its ctx while the cell is away says so, whether it was about to ask or waits for its turn.
+// A call for a lock that ends with its ctx while the cell is away says so, whether it was about to
+// ask or waits for its turn.
 func TestLockSaysThatTheCellIsAway(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Leader()
 		mustLock(t, lead, "/held")
@@ -167,4 +176,54 @@ func (c muteConn) Write(b []byte) (int, error) {
 		return len(b), nil
 	}
 	return c.Conn.Write(b)
+}
+
+// wantMissing makes calls that end for want of a cell leader, and wants each of them to say what is
+// missing.
+func wantMissing(t *testing.T, n *chubby.Node, parts ...string) {
+	t.Helper()
+	for name, call := range map[string]func(context.Context) error{
+		"WaitReady": n.WaitReady,
+		"Lock":      func(ctx context.Context) error { _, err := n.Lock(ctx, "/l"); return err },
+		"Set":       func(ctx context.Context) error { _, err := n.Set(ctx, "/f", nil); return err },
+		"Get":       func(ctx context.Context) error { _, err := n.Get(ctx, "/f"); return err },
+		"Campaign":  func(ctx context.Context) error { _, err := n.Campaign(ctx, "/e", nil); return err },
+		"Session":   func(ctx context.Context) error { _, err := n.Session(ctx); return err },
+		"AddVoter":  func(ctx context.Context) error { return n.AddVoter(ctx, "d", "d:1") },
+	} {
+		err := call(within(t, 10*time.Second))
+		if !errors.Is(err, chubby.ErrNoLeader) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("%s: %v, want ErrNoLeader and the error of ctx", name, err)
+			continue
+		}
+		for _, part := range parts {
+			if !strings.Contains(err.Error(), part) {
+				t.Errorf("%s: %v, which does not say %q", name, err, part)
+			}
+		}
+	}
+}
+
+// A call on a node that is not ready says what the node waits for, as WaitReady does.
+func TestCallsSayWhoIsMissing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n, err := chubby.Open(chubby.Options{
+			ID: "a", Listen: "a:1", Peers: map[string]string{"a": "a:1", "b": "b:1", "c": "c:1"}, Network: memnet.New().Host("a"),
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer n.Close()
+		wantMissing(t, n, "all of Peers must be up once", "peer b at b:1", "peer c at c:1")
+	})
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		cell.Leader()
+		cell.Stop(1)
+		cell.Stop(2)
+		time.Sleep(time.Minute)
+		wantMissing(t, cell.Node(0), "n1 cannot be reached", "n2 cannot be reached")
+		cell.Restart(1)
+		cell.Restart(2)
+	})
 }

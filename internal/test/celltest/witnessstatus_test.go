@@ -11,8 +11,10 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// Both nodes tell who has everything, and since when. One that returns alone says which disk must not be thrown away.
+// Both nodes tell who has everything, and since when. One that returns alone says which disk must
+// not be thrown away.
 func TestWitnessStatus(t *testing.T) {
+	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
 		time.Sleep(time.Minute)
@@ -57,6 +59,7 @@ func TestWitnessStatus(t *testing.T) {
 
 // A node that was started without the register says so, on its own page and by its settings.
 func TestWitnessForgotten(t *testing.T) {
+	t.Parallel()
 	r, forgets := &register{}, false
 	inBubble(t, 2, func(t *testing.T, cell *chubbytest.Cell) {
 		r.await(t, 2)
@@ -81,7 +84,8 @@ func TestWitnessForgotten(t *testing.T) {
 	})
 }
 
-// A register that is away for an hour while both nodes live is worth a line on each, and nothing else happens.
+// A register that is away for an hour while both nodes live is worth a line on each, and nothing
+// else happens.
 func TestLogOfAnHourWithoutRegister(t *testing.T) {
 	t.Parallel()
 	var logs journals
@@ -103,8 +107,10 @@ func TestLogOfAnHourWithoutRegister(t *testing.T) {
 	}, logs.options, func(o *chubby.Options) { o.HeartbeatTimeout, o.SessionLease = 20*time.Second, 10*time.Minute })
 }
 
-// Who goes on alone is told once, and that both have everything. A register that was set back is an error.
+// Who goes on alone is told once, and that both have everything. A register that was set back is an
+// error.
 func TestLogOfWitness(t *testing.T) {
+	t.Parallel()
 	var logs journals
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
@@ -143,4 +149,18 @@ func TestLogOfWitness(t *testing.T) {
 			`level=ERROR msg="witness set back" cause="the register was set back to an older value; two nodes could lead the cell by it, so it is not used any more"`,
 			`level=INFO msg="new witness"`)
 	}, logs.options)
+}
+
+// One of two nodes is lost, and clients that come then find the other.
+func TestWitnessDial(t *testing.T) {
+	t.Parallel()
+	r := &register{takes: 5 * time.Millisecond}
+	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
+		for lost := range 2 {
+			cell.Crash(lost)
+			mustSetClient(t, cell.Dial(), "/a")
+			cell.Restart(lost)
+			r.await(t, 2)
+		}
+	})
 }

@@ -19,8 +19,9 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// deployment is a service whose replicas have nothing but a shared name: no disk, no fixed name of their own, no list. All of them
-// campaign for one leadership. Whoever gets it shows his sequencer to a resource, which refuses all that are older than one it knows.
+// deployment is a service whose replicas have nothing but a shared name: no disk, no fixed name of
+// their own, no list. All of them campaign for one leadership. Whoever gets it shows his sequencer
+// to a resource, which refuses all that are older than one it knows.
 type deployment struct {
 	t    *testing.T
 	net  *memnet.Net
@@ -132,7 +133,8 @@ func (d *deployment) lead(ctx context.Context, l *chubby.Leadership) error {
 	return nil
 }
 
-// stop has programs close their nodes on SIGTERM, each some milliseconds after the one before. Nobody waits long for that.
+// stop has programs close their nodes on SIGTERM, each some milliseconds after the one before.
+// Nobody waits long for that.
 func (d *deployment) stop(pods ...*pod) {
 	d.t.Helper()
 	began := time.Now()
@@ -239,9 +241,10 @@ func (d *deployment) whole(most time.Duration) {
 	}
 }
 
-// Three replicas that start within a second have a leader in less than two. An update replaces them one after the other: the cell keeps
-// what it knows, and is never without a leader for a second.
+// Three replicas that start within a second have a leader in less than two. An update replaces them
+// one after the other: the cell keeps what it knows, and is never without a leader for a second.
 func TestDeployment(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := deploy(t)
 		for _, name := range []string{"a", "b", "c"} {
@@ -259,9 +262,11 @@ func TestDeployment(t *testing.T) {
 	})
 }
 
-// The same update of a program that dies at SIGTERM, without Close. Each step waits until the dead one has no vote any more: two steps
-// at once would leave two of four. The leadership waits for the lease.
+// The same update of a program that dies at SIGTERM, without Close. Each step waits until the dead
+// one has no vote any more: two steps at once would leave two of four. The leadership waits for the
+// lease.
 func TestDeploymentWithoutClose(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := deploy(t, "a", "b", "c")
 		for i, old := range d.pods {
@@ -274,8 +279,10 @@ func TestDeploymentWithoutClose(t *testing.T) {
 	})
 }
 
-// A container that is killed comes back under its name, with nothing in its memory, and has its place again at once.
+// A container that is killed comes back under its name, with nothing in its memory, and has its
+// place again at once.
 func TestDeploymentRestart(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := deploy(t, "a", "b", "c")
 		for _, p := range d.pods {
@@ -300,6 +307,7 @@ func TestDeploymentRestart(t *testing.T) {
 
 // Down to one at once, up to seven and ten, down to one again, to nothing, and up again.
 func TestDeploymentScales(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := deploy(t, "a", "b", "c")
 		d.stop(d.pods[:2]...)
@@ -327,6 +335,7 @@ func TestDeploymentScales(t *testing.T) {
 
 // Two of five are evicted at once, with and without Close.
 func TestDeploymentEvictions(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := deploy(t, "a", "b", "c", "d", "e")
 		d.stop(d.pods[:2]...)
@@ -339,8 +348,10 @@ func TestDeploymentEvictions(t *testing.T) {
 	})
 }
 
-// All answers of the name are half a minute old. A cell that runs does not care. Founding one waits until nobody is named who has gone.
+// All answers of the name are half a minute old. A cell that runs does not care. Founding one waits
+// until nobody is named who has gone.
 func TestDeploymentOldNames(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := deploy(t)
 		d.lag = 30 * time.Second
@@ -366,6 +377,7 @@ func (n partial) LookupHost(ctx context.Context, name string) (hook.Hosts, error
 
 // A name tells three of five at a time, and others each time: they found one cell all the same.
 func TestDeploymentPartialNames(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := deploy(t)
 		d.via = func(n memnet.Named) chubby.Network { return partial{n} }
@@ -376,9 +388,11 @@ func TestDeploymentPartialNames(t *testing.T) {
 	})
 }
 
-// A cut, and the orchestrator starts others on the side of the minority. The name tells of all, so nobody founds beside the majority,
-// and the one who is cut off does not give it up. After the cut he learns that his place was given away.
+// A cut, and the orchestrator starts others on the side of the minority. The name tells of all, so
+// nobody founds beside the majority, and the one who is cut off does not give it up. After the cut
+// he learns that his place was given away.
 func TestDeploymentCut(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := deploy(t, "a", "b", "c")
 		left := d.pods[2]
@@ -400,9 +414,11 @@ func TestDeploymentCut(t *testing.T) {
 	})
 }
 
-// Two of three are killed at once, and others come. The third one ends when it knows that they are gone and all whom it served have lost
-// their locks, and its process starts again. Then there is a new cell, whose leader a resource prefers to the old one.
+// Two of three are killed at once, and others come. The third one ends when it knows that they are
+// gone and all whom it served have lost their locks, and its process starts again. Then there is a
+// new cell, whose leader a resource prefers to the old one.
 func TestDeploymentMostKilled(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := deploy(t, "a", "b", "c")
 		left, old := d.pods[2], d.mu.seq
@@ -437,9 +453,10 @@ func TestDeploymentMostKilled(t *testing.T) {
 	})
 }
 
-// Two groups that are told of themselves alone found two cells, and each has a leader. When they are told of each other the older cell
-// ends.
+// Two groups that are told of themselves alone found two cells, and each has a leader. When they
+// are told of each other the older cell ends.
 func TestDeploymentTwoCells(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		older := deploy(t, "a", "b", "c")
 		later := deploy(t)
@@ -463,9 +480,11 @@ func TestDeploymentTwoCells(t *testing.T) {
 	})
 }
 
-// An orchestrator keeps three replicas, and whatever may happen to them does: never do two lead at once, and when it is quiet again one
-// does, of a cell that has all three. -long makes half a minute an hour, of twenty seeds; -seed chooses one.
+// An orchestrator keeps three replicas, and whatever may happen to them does: never do two lead at
+// once, and when it is quiet again one does, of a cell that has all three. -long makes half a
+// minute an hour, of twenty seeds; -seed chooses one.
 func TestDeploymentTrouble(t *testing.T) {
+	t.Parallel()
 	seeds, last := []uint64{1}, 30*time.Second
 	if *long {
 		last = time.Hour

@@ -15,9 +15,11 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A machine with a member is copied, and both run. The copy says that it is somewhere else, or it has the member's own address. It stops,
-// a member names both, and the original goes on. It is the other way round if the original comes back after the copy has its place.
+// A machine with a member is copied, and both run. The copy says that it is somewhere else, or it
+// has the member's own address. It stops, a member names both, and the original goes on. It is the
+// other way round if the original comes back after the copy has its place.
 func TestClonedMember(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name      string
 		advertise string // of the copy

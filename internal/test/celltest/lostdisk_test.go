@@ -13,9 +13,11 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A member loses its disk and comes back under the same configuration. With AutoReplace the cell heals alone, but not before the
-// old disk was silent for so long; nothing is lost, and the old disk, should it come back, learns that it was removed.
+// A member loses its disk and comes back under the same configuration. With AutoReplace the cell
+// heals alone, but not before the old disk was silent for so long; nothing is lost, and the old
+// disk, should it come back, learns that it was removed.
 func TestLostDiskIsReplaced(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
 		lead := cell.Leader()
@@ -38,6 +40,7 @@ func TestLostDiskIsReplaced(t *testing.T) {
 
 // A node that waits without a vote leaves the place to a fresh disk of the lost member's own ID.
 func TestFreshDiskBeforeSpare(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		spare := addSpare(t, cell)
 		gone := others(3, cell.Index(cell.Leader()))[0]
@@ -51,8 +54,10 @@ func TestFreshDiskBeforeSpare(t *testing.T) {
 	}, autoReplace)
 }
 
-// But one that the cell can never take in, here because its release is too old, keeps the place from nobody, however often it asks.
+// But one that the cell can never take in, here because its release is too old, keeps the place
+// from nobody, however often it asks.
 func TestRefusedDiskKeepsNoPlace(t *testing.T) {
+	t.Parallel()
 	older := ""
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		spare := addSpare(t, cell)
@@ -80,7 +85,8 @@ func TestRefusedDiskKeepsNoPlace(t *testing.T) {
 	})
 }
 
-// Without AutoReplace a person decides, once a fresh disk asks. Until then nothing is removed, and nobody who answers is.
+// Without AutoReplace a person decides, once a fresh disk asks. Until then nothing is removed, and
+// nobody who answers is.
 func TestReplaceMember(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -117,6 +123,7 @@ func TestReplaceMember(t *testing.T) {
 
 // Two of three answer no more: nobody is replaced, and the fresh disk is told whom to start.
 func TestNoReplacementWithoutMajority(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
 		lead := cell.Index(cell.Leader())
@@ -134,9 +141,11 @@ func TestNoReplacementWithoutMajority(t *testing.T) {
 	}, autoReplace)
 }
 
-// A node that is opened without Peers and Join founds alone. If it was a member of a cell whose disk is lost, that cell still calls
-// it, and it stops: else there would be two cells of one name, and clients in both.
+// A node that is opened without Peers and Join founds alone. If it was a member of a cell whose
+// disk is lost, that cell still calls it, and it stops: else there would be two cells of one name,
+// and clients in both.
 func TestFoundedBesideItsCell(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
 		var net *memnet.Host
@@ -156,8 +165,10 @@ func TestFoundedBesideItsCell(t *testing.T) {
 	})
 }
 
-// One configuration with Peers and Join for all, and an ID outside Peers: they found a cell, and the other one joins.
+// One configuration with Peers and Join for all, and an ID outside Peers: they found a cell, and
+// the other one joins.
 func TestOneConfigurationForAll(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
 		more := cell.Add(func(o *chubby.Options) {
@@ -172,8 +183,10 @@ func TestOneConfigurationForAll(t *testing.T) {
 	})
 }
 
-// All disks are lost at once, which looks like a first start. JoinOnly forbids to begin an empty cell.
+// All disks are lost at once, which looks like a first start. JoinOnly forbids to begin an empty
+// cell.
 func TestJoinOnly(t *testing.T) {
+	t.Parallel()
 	only := false
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")

@@ -11,9 +11,10 @@ import (
 	"github.com/chubbygo/chubby/recipes"
 )
 
-// Whatever gives something back returns without a majority too, when the session's lease has passed at the latest, and
-// what it gives back is free once there is a majority again.
+// Whatever gives something back returns without a majority too, when the session's lease has passed
+// at the latest, and what it gives back is free once there is a majority again.
 func TestGivingBackWithoutQuorum(t *testing.T) {
+	t.Parallel()
 	const lease = 5 * time.Second
 	for name, client := range map[string]func(t *testing.T, cell *chubbytest.Cell) *chubby.Client{
 		"node": func(_ *testing.T, cell *chubbytest.Cell) *chubby.Client { return cell.Node(0).Client },

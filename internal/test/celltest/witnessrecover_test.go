@@ -12,9 +12,11 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// n1 was away while n0 went on alone, and both are down. Nobody recovers n1 by mistake, which would lose what n0 acknowledged. When n0 is
-// recovered, the old cell is over, and the new one has a witness as soon as it has a second node.
+// n1 was away while n0 went on alone, and both are down. Nobody recovers n1 by mistake, which would
+// lose what n0 acknowledged. When n0 is recovered, the old cell is over, and the new one has a
+// witness as soon as it has a second node.
 func TestWitnessHeir(t *testing.T) {
+	t.Parallel()
 	root := t.TempDir()
 	dir := func(id string) string { return filepath.Join(root, id) }
 	r := &register{takes: 5 * time.Millisecond}
@@ -58,8 +60,10 @@ func TestWitnessHeir(t *testing.T) {
 	}, func(o *chubby.Options) { o.Dir, o.Hooks.Disk = dir(o.ID), nil })
 }
 
-// Whoever says that the newest writes may be lost gets the node that lacks them, whether the register answers or not.
+// Whoever says that the newest writes may be lost gets the node that lacks them, whether the
+// register answers or not.
 func TestWitnessLoseWrites(t *testing.T) {
+	t.Parallel()
 	root := t.TempDir()
 	for _, down := range []bool{false, true} {
 		r := &register{takes: 5 * time.Millisecond}
@@ -79,9 +83,10 @@ func TestWitnessLoseWrites(t *testing.T) {
 	}
 }
 
-// n0 alone had the newest writes, and somebody has thrown its disk away. The cell does not go on as if nothing were lost, whoever asks for
-// that, and says what became of the writes.
+// n0 alone had the newest writes, and somebody has thrown its disk away. The cell does not go on as
+// if nothing were lost, whoever asks for that, and says what became of the writes.
 func TestWitnessThrownAway(t *testing.T) {
+	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Crash(1)

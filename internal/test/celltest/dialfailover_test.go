@@ -1,0 +1,387 @@
+package celltest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/memnet"
+)
+
+// A dialled client is home at a member that stays in contact with the cell leader and falls behind
+// all the same, because its disk takes nothing. The client goes to another one, and so do its
+// watches.
+func TestClientLeavesMemberThatIsBehind(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		lead := cell.Index(cell.Leader())
+		home := others(3, lead)[0]
+		c := cell.Dial()
+		homeAt(t, cell, c, home)
+		told := make(chan string, 16)
+		go func() {
+			for e, err := range c.Watch(t.Context(), "/w", chubby.WatchOptions{}) {
+				if err == nil && e.Kind == chubby.EventModified {
+					told <- string(e.Entry.Data)
+				}
+			}
+		}()
+		mustSet(t, cell.Node(lead), "/w", "first")
+		time.Sleep(time.Second)
+		cell.StallDisk(home)
+		defer cell.Resume(home)
+		mustSet(t, cell.Node(lead), "/w", "second")
+		began := time.Now()
+		if e, err := c.Get(within(t, time.Minute), "/w"); err != nil || string(e.Data) != "second" {
+			t.Errorf("Get = %q, %v", e.Data, err)
+		}
+		wantBetween(t, "answered", time.Since(began), 0, 6*time.Second)
+		select {
+		case <-told:
+		case <-time.After(time.Minute):
+			t.Error("the watch stays where nothing comes any more")
+		}
+	})
+}
+
+// A Lock call that waits hears of its grant from the member where the client is home. If that falls
+// behind, another one tells it.
+func TestGrantBehindSlowMember(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		lead := cell.Index(cell.Leader())
+		home := others(3, lead)[0]
+		held := mustLock(t, cell.Node(lead), "/l")
+		c := cell.Dial()
+		homeAt(t, cell, c, home)
+		locked := make(chan error, 1)
+		go func() {
+			_, err := c.Lock(t.Context(), "/l")
+			locked <- err
+		}()
+		time.Sleep(time.Second) // it waits
+		cell.StallDisk(home)
+		defer cell.Resume(home)
+		mustUnlock(t, held)
+		began := time.Now()
+		select {
+		case err := <-locked:
+			if err != nil {
+				t.Error(err)
+			}
+			wantBetween(t, "locked", time.Since(began), 0, 10*time.Second)
+		case <-time.After(time.Minute):
+			t.Error("the lock is the client's, which does not hear of it")
+		}
+	})
+}
+
+// homeAt has a dialled client go to a member, where it stays.
+func homeAt(t *testing.T, cell *chubbytest.Cell, c *chubby.Client, home int) {
+	t.Helper()
+	for _, i := range others(len(cell.Nodes()), home) {
+		cell.CutClients(i)
+	}
+	mustSetClient(t, c, "/home")
+	cell.Heal()
+}
+
+// A client that does nothing but watch asks its member once in 20 s. When that falls behind, it
+// tells the client, which goes to another one and hears of what happens there.
+func TestWatchLeavesMemberThatIsBehind(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		lead := cell.Index(cell.Leader())
+		home := others(3, lead)[0]
+		c := cell.Dial()
+		told := make(chan string, 64)
+		go func() {
+			for e, err := range c.Watch(t.Context(), "/w", chubby.WatchOptions{}) {
+				if err == nil {
+					told <- string(e.Entry.Data)
+				}
+			}
+		}()
+		// hears waits for a change, and gives how long it took.
+		hears := func(value string) time.Duration {
+			t.Helper()
+			began := time.Now()
+			for over := time.After(time.Minute); ; {
+				select {
+				case s := <-told:
+					if s == value {
+						return time.Since(began)
+					}
+				case <-over:
+					t.Fatalf("nobody tells of %q", value)
+				}
+			}
+		}
+		for i := range 2 {
+			homeAt(t, cell, c, home)
+			time.Sleep(time.Second)
+			before, after := fmt.Sprint("before ", i), fmt.Sprint("after ", i)
+			mustSet(t, cell.Node(lead), "/w", before)
+			hears(before)
+			cell.StallDisk(home)
+			mustSet(t, cell.Node(lead), "/w", after)
+			wantBetween(t, "told", hears(after), 0, 8*time.Second)
+			cell.Resume(home)
+			wantGet(t, cell.Node(home), "/w", after)
+		}
+	})
+}
+
+// dialCount is a network that counts the connections made in it.
+type dialCount struct {
+	chubby.Network
+	made *atomic.Int64
+	last *atomic.Value // the address of the last one; nil: nobody asks
+}
+
+func (d dialCount) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	c, err := d.Network.Dial(ctx, addr)
+	if err == nil {
+		d.made.Add(1)
+		if d.last != nil {
+			d.last.Store(addr)
+		}
+	}
+	return c, err
+}
+
+// After all members were away, each client comes back by one of them and works, and dials the
+// others later: a crowd has a third of the handshakes in its way.
+func TestClientsComeBackByOneMember(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		const clients = 20
+		var made atomic.Int64
+		var list []*chubby.Client
+		for range clients {
+			c := cell.DialWith(func(o *chubby.DialOptions) { o.Network = dialCount{o.Network, &made, nil} })
+			if _, err := c.Set(within(t, time.Minute), "/x", nil); err != nil {
+				t.Fatal(err)
+			}
+			list = append(list, c)
+		}
+		for i := range 3 {
+			cell.Crash(i)
+		}
+		made.Store(0)
+		time.Sleep(time.Second)
+		for i := range 3 {
+			cell.Restart(i)
+		}
+		var calls sync.WaitGroup
+		for _, c := range list {
+			calls.Go(func() {
+				if _, err := c.Get(within(t, time.Minute), "/x"); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		calls.Wait()
+		time.Sleep(7 * time.Second) // others of a crowd may still wait
+		if n := made.Load(); n > clients*5/4 {
+			t.Errorf("%d clients have made %d connections to work again", clients, n)
+		}
+		time.Sleep(time.Minute)
+		if n := made.Load(); n < 3*clients {
+			t.Errorf("%d clients have %d connections in the end", clients, n)
+		}
+	})
+}
+
+// Clients that have come back by one member dial the others when that one falls silent, and not
+// when the crowd is over.
+func TestOnlyMemberFallsSilent(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		const clients = 20
+		var made [clients]atomic.Int64
+		var last [clients]atomic.Value
+		var list [clients]*chubby.Client
+		var locks [clients]*chubby.Lock
+		var addrs []string
+		for i := range list {
+			list[i] = cell.DialWith(func(o *chubby.DialOptions) { o.Network, addrs = dialCount{o.Network, &made[i], &last[i]}, o.Addrs })
+			var err error
+			if locks[i], err = list[i].Lock(within(t, time.Minute), fmt.Sprint("/lock", i)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for i := range 3 {
+			cell.Crash(i)
+		}
+		time.Sleep(time.Second)
+		for i := range made {
+			made[i].Store(0)
+		}
+		for i := range 3 {
+			cell.Restart(i)
+		}
+		for _, c := range list {
+			if _, err := c.Set(within(t, time.Minute), "/x", nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		home := last[0].Load()
+		silent := slices.Index(addrs, home.(string))
+		cell.Pause(silent)
+		defer cell.Resume(silent)
+		time.Sleep(10 * time.Second) // a KeepAlive comes within 4 s and is given so long, and the question after it 1 s
+		for i := range list {
+			if n := made[i].Load(); last[i].Load() == home && n < 2 {
+				t.Errorf("client %d has had %d connections", i, n)
+			}
+		}
+		time.Sleep(5 * time.Second) // more than a lease in all
+		for i, l := range locks {
+			if l.Context().Err() != nil {
+				t.Errorf("client %d has lost its lock", i)
+			}
+		}
+	})
+}
+
+// A dialled client loses its home, and the next one has no place for reads and writes. A Lock call
+// that waits goes on waiting and gets the lock; loops over Watch and ObserveLeader go on, and miss
+// nothing.
+func TestWaitingOutlivesBusyMember(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
+		n := cell.Node(0)
+		held, err := n.Lock(t.Context(), "/l")
+		if err != nil {
+			t.Fatal(err)
+		}
+		var a, b *front
+		c := cell.DialWith(func(o *chubby.DialOptions) {
+			net, node := o.Network.(*memnet.Host), o.Addrs[0]
+			a, b = newFront(t, net.At("a"), node), newFront(t, net.At("b"), node)
+			b.away.Store(true)
+			o.Addrs = []string{a.Addr(), b.Addr()}
+			o.MaxRetries = 3
+		})
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		locked := make(chan error, 1)
+		go func() {
+			_, err := c.Lock(ctx, "/l")
+			locked <- err
+		}()
+		watched, led := make(chan string, 16), make(chan string, 16)
+		go func() {
+			for e, err := range c.Watch(ctx, "/w", chubby.WatchOptions{}) {
+				if err != nil && ctx.Err() == nil {
+					t.Errorf("Watch ended: %v", err)
+				}
+				watched <- string(e.Entry.Data)
+			}
+		}()
+		go func() {
+			for info, err := range c.ObserveLeader(ctx, "/e") {
+				if err != nil && ctx.Err() == nil {
+					t.Errorf("ObserveLeader ended: %v", err)
+				}
+				led <- string(info.Value)
+			}
+		}()
+		time.Sleep(time.Second)
+		<-led // nobody
+
+		b.busy.Store(true)
+		a.away.Store(true)
+		b.away.Store(false)
+		if _, err := c.Get(within(t, time.Minute), "/l"); !errors.Is(err, chubby.ErrOverloaded) { // by which the client learns of it
+			t.Errorf("Get at a busy member: %v", err)
+		}
+		time.Sleep(20 * time.Second)
+		mustSet(t, n, "/w", "meanwhile")
+		if _, err := n.Campaign(ctx, "/e", []byte("n0")); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(20 * time.Second)
+		b.busy.Store(false)
+
+		if err := held.Unlock(ctx); err != nil {
+			t.Error(err)
+		}
+		if err := <-locked; err != nil {
+			t.Errorf("Lock: %v", err)
+		}
+		if v := <-watched; v != "meanwhile" {
+			t.Errorf("Watch told of %q", v)
+		}
+		if v := <-led; v != "n0" {
+			t.Errorf("ObserveLeader told of %q", v)
+		}
+	})
+}
+
+// A dialled client leaves a member and comes back while a write still runs there, and the busy
+// member refuses the call by which the client comes back. The write has reached the cell, so the
+// client must not say that it was refused, and the next write must not get its answer: it would be
+// lost although it was acknowledged.
+func TestRefusedReturnToMember(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
+		var a, b *front
+		c := cell.DialWith(func(o *chubby.DialOptions) {
+			net, node := o.Network.(*memnet.Host), o.Addrs[0]
+			a, b = newFront(t, net.At("a"), node), newFront(t, net.At("b"), node)
+			b.away.Store(true)
+			o.Addrs = []string{a.Addr(), b.Addr()}
+		})
+		n, ctx := cell.Node(0), t.Context()
+		l, err := c.Lock(ctx, "/l")
+		if err != nil {
+			t.Fatal(err)
+		}
+		a.late.Store(true)
+		unlocked := make(chan error, 1)
+		go func() { unlocked <- l.Unlock(ctx) }() // older than the write, so that the number of that one can be used again
+		time.Sleep(10 * time.Millisecond)
+		written := make(chan error, 2)
+		go func() {
+			for _, v := range []string{"1", "2"} {
+				_, err := c.Set(ctx, "/k", []byte(v))
+				written <- err
+			}
+		}()
+		time.Sleep(10 * time.Millisecond)
+		wantGet(t, n, "/k", "1")
+		move := func(from, to *front) {
+			t.Helper()
+			from.away.Store(true)
+			to.away.Store(false)
+			if _, err := c.Get(within(t, time.Minute), "/k"); err != nil { // by which the client learns of it
+				t.Fatal(err)
+			}
+		}
+		move(a, b)
+		a.late.Store(false)
+		a.full.Store(true)
+		move(b, a)
+		if err := <-written; err != nil && !errors.Is(err, chubby.ErrUncertain) {
+			t.Errorf("the write that the cell has executed: %v", err)
+		}
+		if err := <-written; err != nil {
+			t.Errorf("the next write: %v", err)
+		} else if e, err := n.Get(ctx, "/k"); err != nil || string(e.Data) != "2" {
+			t.Errorf("the next write was acknowledged, and the cell has %q, %v", e.Data, err)
+		}
+		if err := <-unlocked; err != nil {
+			t.Error(err)
+		}
+	})
+}

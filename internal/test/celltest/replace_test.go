@@ -1,0 +1,158 @@
+package celltest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/frontend/health"
+)
+
+// Machines are replaced one after the other with empty disks, each as soon as the last one is ready
+// and the verdict is HEALTHY. In the end all three are new, and the cell has never lost its
+// majority.
+func TestReplacingMachinesOneByOne(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cell := chubbytest.NewCell(t, 3, calm, func(o *chubby.Options) { o.AutoReplace = 12 * time.Second })
+		cell.Leader()
+		for i := range 3 {
+			cell.Wipe(i, false)
+			cell.Restart(i)
+			fresh := cell.Node(i)
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+			if err := fresh.WaitReady(ctx); err != nil {
+				t.Fatal(err)
+			}
+			votes := func() bool {
+				members, err := fresh.Members(ctx)
+				if err != nil {
+					t.Fatal(err)
+				}
+				return slices.ContainsFunc(members, func(m chubby.Member) bool { return m.ID == fresh.Status().ID && m.Voter })
+			}
+			if !fresh.Status().Ready || !votes() {
+				t.Fatalf("%s is ready: %v, and votes: %v", fresh.Status().ID, fresh.Status().Ready, votes())
+			}
+			for ctx.Err() == nil {
+				if answers, err := fresh.Probe(ctx); err != nil {
+					t.Fatal(err)
+				} else if health.Judge(answers, health.View{Now: time.Now()}).OK() {
+					break
+				}
+				time.Sleep(100 * time.Millisecond)
+			}
+			if _, err := fresh.Set(ctx, "/f", []byte{byte(i)}); err != nil {
+				t.Fatalf("after the replacement of machine %d: %v", i, err)
+			}
+			cancel()
+		}
+	})
+}
+
+// While a machine is being replaced, from the moment at which its new disk asks to the one at which
+// it votes, nobody's verdict is HEALTHY.
+func TestReplacementIsNotHealthy(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cell := chubbytest.NewCell(t, 3, func(o *chubby.Options) { o.AutoReplace = 12 * time.Second })
+		lead := cell.Leader()
+		i := (cell.Index(lead) + 1) % 3
+		id := cell.Node(i).Status().ID
+		cell.Wipe(i, false)
+		time.Sleep(5 * time.Second) // its silence is noticed
+		cell.Restart(i)
+		for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(17 * time.Millisecond) {
+			answers, err := lead.Probe(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			report := health.Judge(answers, health.View{Now: time.Now()})
+			if slices.ContainsFunc(lead.Status().Members, func(m chubby.Member) bool { return m.ID == id && m.Voter && m.LastContact < time.Second }) {
+				return
+			}
+			if report.OK() {
+				t.Fatalf("%v after its start %s has no vote, and the verdict is\n%s", time.Since(began), id, report.Text())
+			}
+		}
+		t.Error("it has no vote after a minute")
+	})
+}
+
+// A dialled Client replaces a member that lost its disk. It is told at once what is waited for, a
+// new cell leader is asked again, and who gives up hears what was lacking.
+func TestDialledReplaceMember(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		c := cell.Dial()
+		mustSet(t, cell.Node(0), "/x", "1")
+		gone := others(3, cell.Index(cell.Leader()))[0]
+		id := fmt.Sprint("n", gone)
+		cell.Wipe(gone, false)
+		time.Sleep(10 * time.Second)
+		began, first := time.Now(), time.Duration(0)
+		err := c.ReplaceMember(within(t, 20*time.Second), id, func(string) {
+			if first == 0 {
+				first = time.Since(began)
+			}
+		})
+		if !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, chubby.ErrUncertain) || !strings.Contains(err.Error(), "start it with an empty directory") {
+			t.Errorf("without a new node: %v", err)
+		}
+		if first == 0 || first > time.Second {
+			t.Errorf("the first step was told after %v", first)
+		}
+		done := make(chan error, 1)
+		go func() { done <- c.ReplaceMember(within(t, 5*time.Minute), id, nil) }()
+		time.Sleep(5 * time.Second)
+		if err := cell.Leader().TransferLeadership(within(t, time.Minute), ""); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(5 * time.Second)
+		cell.Restart(gone)
+		if err := <-done; err != nil {
+			t.Fatal(err)
+		}
+		list, err := c.Members(within(t, time.Minute))
+		if err != nil || len(list) != 3 {
+			t.Errorf("%+v, %v", list, err)
+		}
+		for _, m := range list {
+			if !m.Voter {
+				t.Errorf("%s has no vote", m.ID)
+			}
+		}
+		wantGet(t, cell.Node(gone), "/x", "1")
+	})
+}
+
+// Several people want a lost member to be replaced, and the fresh node asks by itself. One of them
+// has the old disk removed, and that is what all others wanted, too.
+func TestReplaceMemberTwice(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		lead := cell.Leader()
+		mustSet(t, lead, "/x", "1")
+		gone := others(3, cell.Index(lead))[0]
+		id := cell.Node(gone).Status().ID
+		cell.Wipe(gone, false)
+		cell.Restart(gone)
+		errs := make(chan error)
+		const people = 8
+		for range people {
+			go func() { errs <- lead.ReplaceMember(within(t, time.Minute), id, nil) }()
+		}
+		for range people {
+			if err := <-errs; err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
