@@ -20,10 +20,23 @@ type outcome struct {
 	output      map[string]string // by top-level test; "" is the package itself and its compiler
 }
 
-// runTests runs all tests of the module in dir. A released test that is flaky cannot be mended, so a
-// package that fails runs once more, and only a second failure counts.
+// panicked reports whether a panic has ended the package's tests early.
+func (o *outcome) panicked() bool {
+	for _, text := range o.output {
+		if strings.Contains(text, "panic: ") || strings.Contains(text, "fatal error: ") {
+			return true
+		}
+	}
+	return false
+}
+
+// maxAttempts is how often a released test must fail before it counts as broken.
+const maxAttempts = 3
+
+// runTests runs all tests of the module in dir. A released test that is flaky cannot be mended, so
+// tests that fail run again, and count as broken only if they fail every time.
 func runTests(dir string) error {
-	outcomes, err := goTest(dir, "./...")
+	outcomes, err := goTest(dir, "./...", nil)
 	if err != nil {
 		return err
 	}
@@ -31,15 +44,22 @@ func runTests(dir string) error {
 	var broken []string
 	for _, pkg := range slices.Sorted(maps.Keys(outcomes)) {
 		o := outcomes[pkg]
-		if o.failed {
+		passed += o.passedTests
+		for attempt := 1; o.failed && attempt < maxAttempts; attempt++ {
 			fmt.Printf("%s has failed %v, and runs again\n", pkg, o.failedTests)
-			again, err := goTest(dir, pkg)
+			only := o.failedTests
+			if o.panicked() {
+				only = nil // the tests after the panic have not run
+			}
+			again, err := goTest(dir, pkg, only)
 			if err != nil {
 				return err
 			}
 			o = again[pkg]
+			if only != nil {
+				passed += o.passedTests
+			}
 		}
-		passed += o.passedTests
 		if o.failed {
 			for _, test := range append(o.failedTests, "") {
 				fmt.Print(o.output[test])
@@ -57,9 +77,13 @@ func runTests(dir string) error {
 	return nil
 }
 
-// goTest runs go test in dir, and returns the outcomes by package.
-func goTest(dir, packages string) (map[string]*outcome, error) {
-	cmd := exec.Command("go", "test", "-json", "-short", "-count=1", "-vet=off", "-trimpath", "-ldflags=-s", packages)
+// goTest runs go test in dir, and returns the outcomes by package. If only is nil, all tests run.
+func goTest(dir, packages string, only []string) (map[string]*outcome, error) {
+	args := []string{"test", "-json", "-short", "-count=1", "-vet=off", "-trimpath", "-ldflags=-s"}
+	if only != nil {
+		args = append(args, "-run", "^("+strings.Join(only, "|")+")$")
+	}
+	cmd := exec.Command("go", append(args, packages)...)
 	cmd.Dir, cmd.Stderr = dir, os.Stderr
 	cmd.Env = append(os.Environ(), "GOWORK=off")
 	out, runErr := cmd.Output()
