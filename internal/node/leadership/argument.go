@@ -202,7 +202,8 @@ package leadership
 //  3. The last voter names an heir (promoteHeir). If the leader is closed and no voter stays, it promotes a nonvoter, even as the
 //     eighth, and hands over. The heir removes the closing voters, which wait for that.
 //  4. A closing voter takes no majority with it (keepMajorityWithout). If the rest would be no majority, silent voters are
-//     demoted first. Refusing the removal would not keep the voter.
+//     demoted first. Refusing the removal would not keep the voter. A leader without a register
+//     first removes the witness (dropUnusableWitness, TestWitnessDroppedBesideSilentReplica).
 //
 // The leader promotes a nonvoter that wants a vote (FoundAnswer.WantsVote) without being asked, because a demoted member with a
 // disk or with an older release does not ask. Older releases tell no trial, and count as tried. None of this needs a feature

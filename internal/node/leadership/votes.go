@@ -153,7 +153,26 @@ func (c *changer) prepareToLose(ctx context.Context, leaver raft.ServerID) error
 	if leaver == c.term.node.Server {
 		return c.promoteHeir(ctx)
 	}
+	if err := c.dropUnusableWitness(ctx, leaver); err != nil {
+		return err
+	}
 	return c.keepMajorityWithout(ctx, leaver)
+}
+
+// dropUnusableWitness removes the witness before a voter leaves, if this leader has no register.
+// The witness would count as a voter that never answers this leader.
+func (c *changer) dropUnusableWitness(ctx context.Context, leaver raft.ServerID) error {
+	n := c.term.node
+	if id, _ := witness.In(n.configuration(), n.Server); id == "" || n.Witness != nil {
+		return nil
+	}
+	return c.change(ctx, "removing the witness", func(conf raft.Configuration) (offer, error) {
+		id, others := witness.In(conf, n.Server)
+		if id == "" || !slices.Contains(others, leaver) {
+			return nil, nil
+		}
+		return removalOf(id), nil
+	})
 }
 
 // promoteHeir gives a nonvoter a vote if this leader is being closed and no voter stays. It does so
