@@ -41,9 +41,19 @@ func (n *Node) Tolerated() int {
 			if term.WitnessHelps() {
 				answer++
 			}
-		} else if _, silent := term.Contact(id); id == n.server || silent < n.transport.Silence() {
+		} else if id == n.server || n.isResponsive(term, id) {
 			answer++
 		}
 	}
 	return max(answer-(len(voters)/2+1), 0)
+}
+
+// isResponsive reports whether this leader may count on another voter. A voter whose connection is
+// broken or refused counts only for two heartbeats, in which a live voter is dialled again.
+func (n *Node) isResponsive(term *leadership.Term, id raft.ServerID) bool {
+	_, silent := term.Contact(id)
+	if n.transport.Trouble(id) != nil {
+		return silent <= 2*n.heartbeatInterval()
+	}
+	return silent < n.transport.Silence()
 }

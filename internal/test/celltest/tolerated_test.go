@@ -1,0 +1,80 @@
+package celltest
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby"
+)
+
+// splitByRole returns the cell leader, and the other replicas.
+func splitByRole(t *testing.T, all []replicaProcess) (leader replicaProcess, others []replicaProcess) {
+	t.Helper()
+	for _, p := range all {
+		if p.Status().Role == chubby.RoleLeader {
+			leader = p
+		} else {
+			others = append(others, p)
+		}
+	}
+	if leader.Node == nil {
+		t.Fatal("no replica leads the cell")
+	}
+	return leader, others
+}
+
+// The leader stops counting a crashed voter soon, also if a new process answers at its address. It
+// keeps counting a voter whose connections were only reset.
+func TestToleratedAfterBrokenConnection(t *testing.T) {
+	const lag = 101 * time.Millisecond // just over half of the default HeartbeatTimeout
+	for _, event := range []string{"crash", "crash and restart", "reset"} {
+		t.Run(event, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, all := runReplicas(t, 3)
+				leader, others := splitByRole(t, all)
+				voter, want := others[0], 0
+				if event == "reset" {
+					s.net.Reset(leader.host, voter.host)
+					want = 1
+				} else {
+					voter.crash()
+					time.Sleep(lag)
+				}
+				if event == "crash and restart" {
+					s.open(voter.id, voter.host)
+				}
+				for began := time.Now(); time.Since(began) < 300*time.Millisecond; time.Sleep(time.Millisecond) {
+					if got := leader.Status().Tolerated; got != want {
+						t.Fatalf("Tolerated is %d after %v, want %d", got, time.Since(began), want)
+					}
+				}
+			})
+		})
+	}
+}
+
+// A rolling update drops the witness of a pair without disks while one old replica is silent. The
+// other old replica is closed, and the new one, which has no register, keeps the contents.
+func TestWitnessDroppedBesideSilentReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &register{takes: 5 * time.Millisecond}
+		s, old := runReplicas(t, 2, func(o *chubby.Options) { o.Witness = store })
+		leader, others := splitByRole(t, old)
+		awaitTolerance(t, leader.Node, time.Minute)
+		s.lose(others[0])
+
+		s.options = nil
+		updated := s.start(1)[0]
+		s.awaitReady(20*time.Second, updated)
+		if !leader.Status().Witness.Votes {
+			t.Fatal("the witness has lost its vote before the old replica is closed")
+		}
+		closeReplicas(leader)
+
+		mustSet(t, updated.Node, "/later", "yes")
+		if e, err := updated.Get(within(t, time.Second), "/kept"); err != nil || string(e.Data) != "yes" {
+			t.Fatalf("/kept is %q, %v; want yes", e.Data, err)
+		}
+	})
+}
