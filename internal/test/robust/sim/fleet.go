@@ -47,6 +47,7 @@ type fleet struct {
 		replicas []*replica // the oldest first
 		named    []string   // the last answer of the name service
 		namedAt  time.Time
+		crashAt  time.Time // when a version that crashes last lost a process
 		tally    Tally
 		timeline []string
 	}

@@ -44,7 +44,9 @@ var promises = []promise{
 	}},
 	{"Tolerated", false, func(f *fleet, _ *process) (n int) {
 		poll(promiseWait, 20*time.Millisecond, func() bool {
-			n = f.leaderStatus().Tolerated
+			if f.crashIsNoticed() {
+				n = f.leaderStatus().Tolerated
+			}
 			return n > 0
 		})
 		return n
@@ -54,7 +56,7 @@ var promises = []promise{
 
 var verdictPromise = promise{"the verdict", false, func(f *fleet, _ *process) (n int) {
 	poll(promiseWait, 50*time.Millisecond, func() bool {
-		if m := mayFail.FindStringSubmatch(f.verdict().Summary); m != nil {
+		if m := mayFail.FindStringSubmatch(f.verdict().Summary); m != nil && f.crashIsNoticed() {
 			n, _ = strconv.Atoi(m[1]) // "one" gives 0
 			n = max(n, 1)
 		}
@@ -145,7 +147,7 @@ func (f *fleet) cash(p promise, newcomer *replica) {
 // awaitBadMoment lets the cell leader learn of the last failure, as it must before it can count.
 // Then it often waits for a change of members, since promises are hardest to keep just after one.
 func (f *fleet) awaitBadMoment() {
-	time.Sleep(time.Until(f.lastLoss.Add(6 * f.slowestHeartbeat())))
+	time.Sleep(time.Until(f.lastLoss.Add(f.noticeTime())))
 	membership := func() string {
 		s := f.leaderStatus()
 		text := fmt.Sprint(s.Witness.Votes, s.Witness.Holders)
@@ -161,13 +163,29 @@ func (f *fleet) awaitBadMoment() {
 	f.sleep(pick(f.rng, time.Millisecond, 100*time.Millisecond))
 }
 
+// noticeTime is a little longer than the lag that the comment of Status.Tolerated allows.
+func (f *fleet) noticeTime() time.Duration { return 6 * f.slowestHeartbeat() }
+
+// crashIsNoticed reports whether the cell leader has had the time to notice the last crash of a
+// version that crashes.
+func (f *fleet) crashIsNoticed() bool {
+	lag := f.noticeTime()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return time.Since(f.mu.crashAt) >= lag
+}
+
 // chooseVictims returns up to n running replicas. Voters come first, and often the cell leader.
+// The very first are voters that are about to crash, since they will use up a failure anyway.
 func (f *fleet) chooseVictims(candidates []*replica, n int) []*replica {
 	rank := make(map[string]int)
 	leaderFirst := !oneIn(f.rng, 3)
 	for _, m := range f.leaderStatus().Members {
 		if m.Voter {
 			rank[m.ID]--
+		}
+		if r := f.find(m.ID); m.Voter && r != nil && r.version.crashAfter > 0 {
+			rank[m.ID] -= 2
 		}
 		if m.Leader && leaderFirst {
 			rank[m.ID]--

@@ -171,6 +171,9 @@ func (f *fleet) runProcess(ctx context.Context, r *replica, p *process) error {
 		how = r.ending
 	case <-bug:
 		f.note("%s crashes", r)
+		f.mu.Lock()
+		f.mu.crashAt = time.Now()
+		f.mu.Unlock()
 	case <-p.crash:
 	case <-p.node.Done():
 	}
