@@ -10,8 +10,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// publish makes a root readable and wakes those who wait for it.
-func (n *Node) publish(root *state.State) {
+// publishRoot makes a new state readable, and wakes the goroutines that wait for one.
+func (n *Node) publishRoot(root *state.State) {
 	n.root.Store(root)
 	n.mu.Lock()
 	if n.mu.changed != nil {
@@ -21,17 +21,18 @@ func (n *Node) publish(root *state.State) {
 	n.mu.Unlock()
 }
 
-// at waits until everything up to index is applied here and returns a root that has it.
-func (n *Node) at(ctx context.Context, index uint64) (*state.State, error) {
-	return n.wait(ctx, func(root *state.State) bool { return root.Index() >= index })
+// awaitIndex waits until this node has applied the log up to index, and returns the state.
+func (n *Node) awaitIndex(ctx context.Context, index uint64) (*state.State, error) {
+	return n.awaitRoot(ctx, func(root *state.State) bool { return root.Index() >= index })
 }
 
-// atRevision waits for a revision instead.
-func (n *Node) atRevision(ctx context.Context, revision uint64) (*state.State, error) {
-	return n.wait(ctx, func(root *state.State) bool { return root.Revision() >= revision })
+// awaitRevision waits until this node's state has the revision, and returns the state.
+func (n *Node) awaitRevision(ctx context.Context, revision uint64) (*state.State, error) {
+	return n.awaitRoot(ctx, func(root *state.State) bool { return root.Revision() >= revision })
 }
 
-func (n *Node) wait(ctx context.Context, has func(*state.State) bool) (*state.State, error) {
+// awaitRoot waits until this node's state meets a condition, and returns the state.
+func (n *Node) awaitRoot(ctx context.Context, has func(*state.State) bool) (*state.State, error) {
 	for {
 		if root := n.root.Load(); has(root) {
 			return root, nil
@@ -42,7 +43,7 @@ func (n *Node) wait(ctx context.Context, has func(*state.State) bool) (*state.St
 		}
 		changed := n.mu.changed
 		n.mu.Unlock()
-		// Once more: the root may have changed before there was a channel to close.
+		// Check again, because the state may have changed before there was a channel to close.
 		if root := n.root.Load(); has(root) {
 			return root, nil
 		}
@@ -56,22 +57,27 @@ func (n *Node) wait(ctx context.Context, has func(*state.State) bool) (*state.St
 	}
 }
 
-// Answer is what came of one entry of this process's own.
+// Answer has the results of one log entry that this process proposed.
 type Answer struct {
 	Number  uint64
 	Results []command.Result
 }
 
-// Ours reports whether an entry of this origin came from this process, which then waits for its results.
+// Ours reports whether an entry with this origin came from this process, which then waits for the
+// entry's results.
 func (n *Node) Ours(origin uint64) bool { return origin == n.proposer.origin }
 
-// Applied takes what the state machine made of entries. It keeps neither events nor answers: their room is used again. The order
-// is a promise: first the new state is readable, then those who wait for an index, then events, then the results of the commands.
+// Applied takes the state machine's output for a batch of entries. It keeps neither events nor
+// answers, because the caller reuses their memory.
+//
+// The order of the steps is guaranteed: the new state becomes readable, callers that wait for an
+// index are woken, events are published, and at last the commands get their results.
 func (n *Node) Applied(root *state.State, events []state.Event, answers []Answer) {
 	before := n.root.Load()
-	n.publish(root)
+	n.publishRoot(root)
 	n.marks.Passed(root)
-	current := n.freshness.known.Load() // before updateAge: the batch with which this node catches up may be old
+	// Read this before updateAge: the batch with which this node catches up may have old events.
+	current := n.freshness.caughtUp.Load()
 	n.updateAge(root)
 	if len(events) > 0 {
 		t := n.term.Load()
@@ -83,22 +89,22 @@ func (n *Node) Applied(root *state.State, events []state.Event, answers []Answer
 	}
 	n.watches.Publish(root.Revision(), events)
 	for _, a := range answers {
-		n.proposer.deliver(a.Number, a.Results)
+		n.proposer.deliverResults(a.Number, a.Results)
 	}
-	n.compactor.grew()
+	n.compactor.wakeIfDue()
 }
 
-// Replaced takes a state that came without its events, from a snapshot.
+// Replaced publishes a state that came from a snapshot, and therefore without events.
 func (n *Node) Replaced(root *state.State) {
-	n.publish(root)
+	n.publishRoot(root)
 	n.marks.Jumped(root)
 	n.updateAge(root)
 	n.opts.Jumped(root)
 	n.watches.Jumped(root.Revision())
 }
 
-// answerMarks gives the leader, who audits the members, this node's marks. The question has the marks of a majority. A node
-// whose marks differ from them stops.
+// answerMarks answers the leader's audit with this node's marks (the hashes of its recent states).
+// The request has the marks of a majority. If this node's marks differ from those, the node stops.
 func (n *Node) answerMarks(_ context.Context, _ transport.PeerInfo, b []byte) ([]byte, error) {
 	found, err := state.ParseMarks(b)
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// The state is readable before its events are out: a watcher that is told of something finds it. Guards the order at the
-// end of ApplyBatch.
+// The state is readable before its events are out: a watcher that is told of something finds it.
+// Guards the order at the end of ApplyBatch.
 func TestStateBeforeEvents(t *testing.T) {
 	n := found(t, Config{}, "n0")[0]
 	c := newCaller(t, n)

@@ -16,8 +16,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// AskLeader brings a call to the cell leader, whoever that is by then, and gives its answer. Errors follow the rule of
-// three outcomes.
+// AskLeader sends a membership call to the cell leader and returns the answer. It retries if the
+// leader changes. If the error does not match ErrUncertain, the call was certainly not done.
 func (n *Node) AskLeader(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
 	offered := false
 	fail := func(err error) (*wire.MemberAnswer, error) {
@@ -36,8 +36,8 @@ func (n *Node) AskLeader(ctx context.Context, q *wire.MemberCall) (*wire.MemberA
 	case <-ctx.Done():
 		return fail(n.Explain(ctx.Err()))
 	}
-	var waited error // for another change
-	tries := attempts{pause: pace.Retries(), began: time.Now()}
+	var waited error // the last attempt had to wait for another change of members
+	tries := retryState{pause: pace.Retries(), began: time.Now()}
 	for {
 		switch err := ctx.Err(); {
 		case err != nil && waited != nil:
@@ -46,9 +46,9 @@ func (n *Node) AskLeader(ctx context.Context, q *wire.MemberCall) (*wire.MemberA
 			return fail(n.ExplainSince(tries.began, err))
 		}
 		r := n.proposer.route()
-		a, err := n.askOnce(ctx, r, q)
+		a, err := n.askLeaderOnce(ctx, r, q)
 		var remote *transport.RemoteError
-		var older olderRelease
+		var older olderReleaseError
 		switch {
 		case err == nil:
 			return a, nil
@@ -59,31 +59,32 @@ func (n *Node) AskLeader(ctx context.Context, q *wire.MemberCall) (*wire.MemberA
 		case errors.Is(err, fault.ErrUncertain):
 			offered = true
 		case errors.Is(err, transport.ErrNotLeader), errors.Is(err, fault.ErrNoLeader):
-			if waited = nil; errors.Is(err, fault.ErrConflict) { // leadership.Busy
+			waited = nil
+			if errors.Is(err, fault.ErrConflict) { // leadership.Busy
 				waited = err
 			}
-		case r.term == nil && errors.Is(err, transport.ErrNotSent): // on the leader this is about the node in question
+		case r.term == nil && errors.Is(err, transport.ErrNotSent): // the call did not reach the leader
 		case r.term == nil && !errors.As(err, &remote):
 			offered = true // the stream broke, or the leader did not answer in time
 		case offered && errors.Is(err, fault.ErrConflict) && ctx.Err() == nil:
-			// The change that is under way may be the first copy of this one.
+			// The change that is under way may be an earlier attempt of this call.
 		case ctx.Err() != nil:
 		default:
 			return fail(err)
 		}
-		if err := n.again(ctx, &tries, r.changed, nil); err != nil && ctx.Err() == nil {
+		if err := n.awaitRetry(ctx, &tries, r.changed, nil); err != nil && ctx.Err() == nil {
 			return fail(err)
 		}
 	}
 }
 
-// AskOnce brings a call to whoever leads the cell now.
+// AskOnce sends a membership call to the present cell leader, and does not retry.
 func (n *Node) AskOnce(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
-	return n.askOnce(ctx, n.proposer.route(), q)
+	return n.askLeaderOnce(ctx, n.proposer.route(), q)
 }
 
-// askOnce asks the leader that r names.
-func (n *Node) askOnce(ctx context.Context, r route, q *wire.MemberCall) (*wire.MemberAnswer, error) {
+// askLeaderOnce sends a membership call to the leader of route r.
+func (n *Node) askLeaderOnce(ctx context.Context, r route, q *wire.MemberCall) (*wire.MemberAnswer, error) {
 	switch {
 	case r.term != nil:
 		return r.term.Serve(ctx, q)
@@ -95,7 +96,8 @@ func (n *Node) askOnce(ctx context.Context, r route, q *wire.MemberCall) (*wire.
 	return n.askMember(ctx, r.server, q)
 }
 
-// askMember sends a call to another member, as a kind that the first release knows if it knows the operation.
+// askMember sends a membership call to another member. If the first release knows the operation,
+// the call travels as a kind of message that this release knows too.
 func (n *Node) askMember(ctx context.Context, server raft.ServerID, q *wire.MemberCall) (*wire.MemberAnswer, error) {
 	k := wire.KindMember
 	if q.Op > wire.MemberAnnounce {
@@ -103,7 +105,7 @@ func (n *Node) askMember(ctx context.Context, server raft.ServerID, q *wire.Memb
 	}
 	b, err := n.transport.Call(ctx, server, k, k.AppendMemberCall(nil, q))
 	if k == wire.KindManaged && errors.Is(err, transport.ErrNoHandler) {
-		return nil, olderRelease(transport.NodeID(server))
+		return nil, olderReleaseError(transport.NodeID(server))
 	}
 	if err != nil {
 		return nil, err
@@ -115,20 +117,21 @@ func (n *Node) askMember(ctx context.Context, server raft.ServerID, q *wire.Memb
 	return &a, nil
 }
 
-// answerMember is the other side of askMember. Only members may ask, and they have judged for whom they ask. A node that has merely
-// passed the handshake could otherwise make itself a member.
-func (n *Node) answerMember(k wire.Kind) func(context.Context, transport.PeerInfo, []byte) ([]byte, error) {
+// memberCallHandler returns the handler for the calls of askMember. Only members may call, and the
+// calling member has checked its own caller's rights. Otherwise any node that passes the handshake
+// could make itself a member.
+func (n *Node) memberCallHandler(k wire.Kind) func(context.Context, transport.PeerInfo, []byte) ([]byte, error) {
 	return func(ctx context.Context, from transport.PeerInfo, b []byte) ([]byte, error) {
 		q, err := k.ParseMemberCall(b)
 		if err != nil {
 			return nil, err
 		}
-		if err := n.wantMember(from); err != nil {
+		if err := n.checkMember(from); err != nil {
 			return nil, err
 		}
 		serve := n.serveAsLeader
 		if q.Op.Named() {
-			serve = n.serveNamed
+			serve = n.serveNamedCall
 		}
 		a, err := serve(ctx, &q)
 		if err != nil {
@@ -138,7 +141,8 @@ func (n *Node) answerMember(k wire.Kind) func(context.Context, transport.PeerInf
 	}
 }
 
-func (n *Node) wantMember(from transport.PeerInfo) error {
+// checkMember returns an error unless the peer is a member of the cell.
+func (n *Node) checkMember(from transport.PeerInfo) error {
 	if n.raft.Load() == nil {
 		return transport.ErrNotFounded
 	}
@@ -150,14 +154,14 @@ func (n *Node) wantMember(from transport.PeerInfo) error {
 
 func (n *Node) serveAsLeader(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
 	term := n.proposer.route().term
-	if term == nil || n.stalled() {
+	if term == nil || n.isDiskStalled() {
 		return nil, transport.ErrNotLeader
 	}
 	return term.Serve(ctx, q)
 }
 
-// answerAsk serves nodes that ask about themselves: to be taken in, or whether they still belong. It is for everybody who
-// proved to be the node in question, and passes the question on to the cell leader, once.
+// answerAsk serves a node that asks to join, or asks whether it is still a member. A node may ask
+// only about itself. The call is passed on to the cell leader, without retries.
 func (n *Node) answerAsk(ctx context.Context, from transport.PeerInfo, b []byte) ([]byte, error) {
 	q, err := wire.KindAsk.ParseMemberCall(b)
 	switch {
@@ -168,25 +172,28 @@ func (n *Node) answerAsk(ctx context.Context, from transport.PeerInfo, b []byte)
 	case from.ID == "" || from.ID != q.ID || string(from.Server) != q.Server:
 		return nil, fmt.Errorf("%w: %q asks for %q", fault.ErrPermission, from.Server, q.Server)
 	case q.Name != n.opts.Cell:
-		return nil, fmt.Errorf("%w: %s belongs to cell %q, not %q; check Options.Cell and Join", fault.ErrWrongCell, n.opts.ID, n.opts.Cell, q.Name)
+		return nil, fmt.Errorf("%w: %s belongs to cell %q, not %q; check Options.Cell and Join",
+			fault.ErrWrongCell, n.opts.ID, n.opts.Cell, q.Name)
 	case n.raft.Load() == nil:
 		return nil, transport.ErrNotFounded
 	}
-	q.Vote = false // it learns first, and asks for its vote as a member
-	a, err := n.askOnce(ctx, n.proposer.route(), &q)
+	q.Vote = false // a new node joins as a nonvoter, and asks for its vote later
+	a, err := n.askLeaderOnce(ctx, n.proposer.route(), &q)
 	if err != nil {
 		return nil, err
 	}
 	return wire.KindAsk.AppendMemberAnswer(nil, a), nil
 }
 
-// answerSetBack is told by a leader of the cell that this node's disk lacks what it had acknowledged; transport has the argument.
-// The node stops, and its directory is not opened again.
+// answerSetBack handles a cell leader's report that this node's disk lacks entries that the node
+// has acknowledged. The node stops, and its directory cannot be opened again. Package transport has
+// the argument.
 func (n *Node) answerSetBack(_ context.Context, from transport.PeerInfo, told []byte) ([]byte, error) {
 	s, err := wire.ParseSetBack(told)
 	if err != nil {
 		return nil, err
 	}
-	return nil, n.store.Lose(fmt.Sprintf("the directory was set back to an older copy of itself: %s knows that this node had log entries up to %d, and it came back with those up to %d",
+	return nil, n.store.Lose(fmt.Sprintf("the directory was set back to an older copy of itself: "+
+		"%s knows that this node had log entries up to %d, and it came back with those up to %d",
 		from.ID, s.Had, s.Has))
 }

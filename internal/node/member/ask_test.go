@@ -11,12 +11,13 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Changes of members are for members. Who passes the handshake and is none may ask about itself, and about nobody else.
+// Changes of members are for members. Who passes the handshake and is none may ask about itself,
+// and about nobody else.
 func TestMembersAreChangedByMembers(t *testing.T) {
 	inThree(t, func(t *testing.T, nodes []*Node, lead *Node) {
 		remove := wire.KindMember.AppendMemberCall(nil, &wire.MemberCall{Op: wire.MemberRemove, Server: string(nodes[0].server)})
 		for _, from := range []transport.PeerInfo{{}, {ID: "n9", Server: "n9.x"}, {ID: "n0", Server: "n0.x"}} {
-			if _, err := lead.answerMember(wire.KindMember)(t.Context(), from, remove); !errors.Is(err, fault.ErrPermission) {
+			if _, err := lead.memberCallHandler(wire.KindMember)(t.Context(), from, remove); !errors.Is(err, fault.ErrPermission) {
 				t.Errorf("asked by %q: %v", from.Server, err)
 			}
 		}
@@ -41,12 +42,12 @@ func TestMembersAreChangedByMembers(t *testing.T) {
 				t.Errorf("%s: %v, want %v", c.what, err, c.want)
 			}
 		}
-		if _, err := lead.answerMember(wire.KindMember)(t.Context(), n9, []byte{1}); !errors.Is(err, wire.ErrMessage) {
+		if _, err := lead.memberCallHandler(wire.KindMember)(t.Context(), n9, []byte{1}); !errors.Is(err, wire.ErrMessage) {
 			t.Errorf("no message of a member: %v", err)
 		}
 		for _, n := range nodes {
 			if n != lead {
-				if _, err := n.answerMember(wire.KindMember)(t.Context(), transport.PeerInfo{ID: "n0", Server: nodes[0].server}, remove); !errors.Is(err, transport.ErrNotLeader) {
+				if _, err := n.memberCallHandler(wire.KindMember)(t.Context(), transport.PeerInfo{ID: "n0", Server: nodes[0].server}, remove); !errors.Is(err, transport.ErrNotLeader) {
 					t.Errorf("asked of a follower: %v", err)
 				}
 			}

@@ -9,76 +9,85 @@ import (
 
 const (
 	batchCommands = 1024      // commands in one raft entry
-	batchBytes    = 128 << 10 // their bytes, unless one command alone is larger
-	// entriesInFlight bounds what a deposed leader can have in its log beyond the common prefix. hashicorp/raft 697 needs
-	// that suffix to be shorter than the trailing log; see compactor.
+	batchBytes    = 128 << 10 // bytes in one raft entry, unless a single command is larger
+	// entriesInFlight bounds how many entries a deposed leader can have beyond the cell's log.
+	// Because of hashicorp/raft issue 697, these must be fewer than the entries that stay behind a
+	// snapshot; see trailingMin.
 	entriesInFlight = 2
 
-	// An entry costs flushes of several disks, whatever its size. So a second one leaves only when it is a worthy
-	// load, or when there are so few commands in all that sharing would save nothing worth waiting for: a lock that
-	// changes hands must not wait for its last holder's next call. And after an entry the leader gives those whom it just
-	// answered a moment to come back: see gather.
-	worthyCommands = 256
-	lightCommands  = 5                      // in flight and queued
-	gatherCommands = 3                      // fewer do not make waiting worth it
-	gatherMin      = 50 * time.Microsecond  // below it a flush is too cheap to wait for company
-	gatherMax      = 500 * time.Microsecond // however slow the disk is
+	// An entry costs a flush on several disks, whatever its size. So a second entry is sent beside
+	// the first only if at least manyCommands wait, or if there are at most fewCommands in all.
+	// With so few commands, batching saves little, and the handover of a lock must not wait for the
+	// last holder's next call. After an entry, the leader waits a moment for the next commands of
+	// the callers that it has just answered; see lingerForCallers.
+	manyCommands      = 256
+	fewCommands       = 5                      // counts commands in flight and in the queue
+	lingerCommandsMin = 3                      // the leader does not linger after a smaller entry
+	lingerMin         = 50 * time.Microsecond  // a shorter linger is skipped, because flushes are cheap
+	lingerMax         = 500 * time.Microsecond // the longest linger, even on a slow disk
 
-	// Of each of the two queues so many frames are on their way to the leader, so that those that follow are worth a load. They wait there
-	// behind what its own callers want, and some for a client's cache or a snapshot: one that is older than framePatience makes
-	// room for the next. Were there never more, the leader's callers could write many times as much as a follower's, when
-	// commands are large. For so long the leader also lets commands that are answered wait for those that are not.
-	fewFrames     = 4
-	framePatience = 10 * time.Millisecond
+	// A follower has at most framesInFlight frames of each queue (urgent and normal) on their way
+	// to the leader, so that later commands are batched. At the leader a frame waits behind the
+	// leader's own commands, and sometimes for a client's cache or a snapshot. So a frame that is
+	// older than slowFrameTime does not count toward the limit. Otherwise, with large commands, the
+	// leader's callers could write many times as much as a follower's. slowFrameTime is also how
+	// long the leader lets the decided commands of a frame wait for the undecided ones.
+	framesInFlight = 4
+	slowFrameTime  = 10 * time.Millisecond
 )
 
 // batch is the commands of one raft entry, or of one forwarded frame.
 type batch struct {
-	props    []*proposal
-	taken    int   // commands taken from the queue; admit may drop some of them
-	commands int   // of these, those that have not been set aside for caches
-	bytes    int64 // of them
-	behind   int   // queued when its callers were answered, who may ask again before anybody looks
-	left     bool  // it is no longer counted among what is in flight
-	entry    leadership.Entry
+	proposals    []*proposal
+	taken        int   // commands taken from the queue; the term may refuse some of them
+	commands     int   // taken commands, without those that were set aside for caches
+	bytes        int64 // size of the taken commands, without those set aside for caches
+	queuedBehind int   // length of the queue just before the batch's callers were answered
+	uncounted    bool  // the batch no longer counts toward the proposer's limits
+	entry        leadership.Entry
 
-	frame *int // counts this frame among those that are on their way to the leader; nil = it counts no longer
+	// frameCount points to the proposer's counter of frames in flight that includes this batch. It
+	// is nil if the batch is not counted.
+	frameCount *int
 }
 
-// gather makes the next entry wait until as many have asked as were just answered, for at most half of what an entry takes.
-// With many callers that each wait for their answer, which is what services have, an entry then carries about all of them
-// instead of half, for the same flushes. A lone caller never waits. Called with mu held.
-func (p *proposer) gather(b *batch, took time.Duration) {
-	wait := min(took/2, gatherMax)
-	if b.commands < gatherCommands || wait < gatherMin || p.mu.applying > 0 {
-		p.mu.expected = 0
+// lingerForCallers delays the next entry until as many new commands are queued as b has just
+// answered. It waits at most half of the time that b took. If many callers each wait for their
+// answer, as in most services, an entry then carries nearly all of them instead of half, for the
+// same number of flushes. A lone caller never waits. The caller holds p.mu.
+func (p *proposer) lingerForCallers(b *batch, took time.Duration) {
+	wait := min(took/2, lingerMax)
+	if b.commands < lingerCommandsMin || wait < lingerMin || p.mu.entriesPending > 0 {
+		p.mu.lingerTarget = 0
 		return
 	}
-	p.mu.expected = b.behind + b.commands
-	p.mu.gathering++
-	mine := p.mu.gathering
+	p.mu.lingerTarget = b.queuedBehind + b.commands
+	p.mu.lingerNumber++
+	mine := p.mu.lingerNumber
 	time.AfterFunc(wait, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if p.mu.gathering == mine {
-			p.mu.expected = 0
-			p.work.Signal()
+		if p.mu.lingerNumber == mine {
+			p.mu.lingerTarget = 0
+			p.workAvailable.Signal()
 		}
 	})
 }
 
-// queued is how much may leave on route r. While the log is full that is only what frees something: the locks of dead holders pass
-// to others, however long a snapshot takes. Called with mu held.
-func (p *proposer) queued(r route) int {
+// sendableCount returns how many queued commands may be sent on route r. While the leader's log is
+// full, only urgent commands count. So the locks of dead holders are released however long a
+// snapshot takes. The caller holds p.mu.
+func (p *proposer) sendableCount(r route) int {
 	if r.term != nil && p.mu.logFull {
 		return len(p.mu.urgent)
 	}
 	return len(p.mu.urgent) + len(p.mu.normal)
 }
 
-// ready reports whether what is queued should leave now on route r. Called with mu held.
-func (p *proposer) ready(r route) bool {
-	n := p.queued(r)
+// shouldSend reports whether the queued commands should be sent now on route r. The caller holds
+// p.mu.
+func (p *proposer) shouldSend(r route) bool {
+	n := p.sendableCount(r)
 	switch {
 	case n == 0:
 		return false
@@ -86,68 +95,70 @@ func (p *proposer) ready(r route) bool {
 		return r.server != "" && (p.maySend(p.mu.urgent, p.mu.urgentFrames) || p.maySend(p.mu.normal, p.mu.frames))
 	case p.mu.paused || !r.term.Open():
 		return false
-	case p.mu.applying == 0:
-		return n >= p.mu.expected
+	case p.mu.entriesPending == 0:
+		return n >= p.mu.lingerTarget
 	}
-	return p.mu.applying < entriesInFlight && (n >= worthyCommands || p.mu.flying+n <= lightCommands)
+	return p.mu.entriesPending < entriesInFlight && (n >= manyCommands || p.mu.commandsInFlight+n <= fewCommands)
 }
 
-// take waits for something to do and somewhere to send it, and takes all that fits into one entry.
-func (p *proposer) take() (*batch, route, bool) {
+// takeBatch waits until commands can be sent, and takes as many as fit into one entry or frame. It
+// returns false when the proposer is closed.
+func (p *proposer) takeBatch() (*batch, route, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	yielded := false
 	for !p.mu.closed {
 		r := p.mu.route
-		if !p.ready(r) {
-			p.mu.roused = false
-			p.work.Wait()
+		if !p.shouldSend(r) {
+			p.mu.workerAwake = false
+			p.workAvailable.Wait()
 			yielded = false
 			continue
 		}
 		if !yielded {
-			// Callers that were answered together ask again together. The first of them wakes this goroutine, which would
-			// run before the others and leave with that one command.
-			p.mu.roused = true
+			// Callers that were answered together send their next commands together. The first of
+			// them wakes this goroutine. Without a yield it would run before the other callers, and
+			// send a batch of one command.
+			p.mu.workerAwake = true
 			p.mu.Unlock()
 			runtime.Gosched()
 			p.mu.Lock()
 			yielded = true
 			continue
 		}
-		p.mu.roused = false
+		p.mu.workerAwake = false
 		b := &batch{}
 		if r.term == nil {
 			p.fillFrame(b)
 		} else {
-			p.fill(b, &p.mu.urgent)
+			p.fillBatch(b, &p.mu.urgent)
 			if !p.mu.logFull {
-				p.fill(b, &p.mu.normal)
+				p.fillBatch(b, &p.mu.normal)
 			}
-			p.mu.applying++
-			p.mu.flying += b.taken
-			p.mu.expected = 0
+			p.mu.entriesPending++
+			p.mu.commandsInFlight += b.taken
+			p.mu.lingerTarget = 0
 		}
-		if p.ready(r) {
-			p.work.Signal() // for another of us
+		if p.shouldSend(r) {
+			p.workAvailable.Signal() // wake another worker for the remaining commands
 		}
 		return b, r, true
 	}
 	return nil, route{}, false
 }
 
-// fill is called with mu held.
-func (p *proposer) fill(b *batch, queue *[]*proposal) {
-	if b.props == nil {
-		b.props = make([]*proposal, 0, min(len(p.mu.urgent)+len(p.mu.normal), batchCommands))
+// fillBatch moves commands from queue to b until b is full. The caller holds p.mu.
+func (p *proposer) fillBatch(b *batch, queue *[]*proposal) {
+	if b.proposals == nil {
+		b.proposals = make([]*proposal, 0, min(len(p.mu.urgent)+len(p.mu.normal), batchCommands))
 	}
 	n := 0
 	for _, x := range *queue {
 		size := int64(len(x.raw))
-		if len(b.props) == batchCommands || len(b.props) > 0 && b.bytes+size > batchBytes {
+		if len(b.proposals) == batchCommands || len(b.proposals) > 0 && b.bytes+size > batchBytes {
 			break
 		}
-		b.props = append(b.props, x)
+		b.proposals = append(b.proposals, x)
 		b.taken++
 		b.commands++
 		b.bytes += size

@@ -5,14 +5,16 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// What the proposer does with commands that wait for clients to drop what they have cached. They are counted in its
-// queue all the time, so the side queue is bounded as that is, and more closely.
+// This file handles commands that must wait until clients have dropped cached entries. Such
+// commands still count toward the limits of the proposer's queue, and have a smaller limit of their
+// own.
 
-// cacheWaitShare is which part of Limits.PendingCommands may wait for caches: the rest stays for commands that need not.
+// At most 1/cacheWaitShare of Limits.PendingCommands may wait for caches. The rest of the queue
+// stays free for other commands.
 const cacheWaitShare = 4
 
-// setAside has list, which is no part of the batch any more, wait until the term resumes it. What there is no room for is
-// refused.
+// setAside takes commands of the batch b that must wait for caches, and keeps them until the term
+// resumes them. If too many wait already, a command is refused as overload.
 func (p *proposer) setAside(b *batch, list []*proposal, term *leadership.Term) {
 	waiting := make([]leadership.Admission, 0, len(list))
 	var full []*proposal
@@ -36,8 +38,9 @@ func (p *proposer) setAside(b *batch, list []*proposal, term *leadership.Term) {
 	}
 }
 
-// recall puts all of it back, because what it waited for was a matter of a term that is over. Called with mu held.
-func (p *proposer) recall() {
+// requeueCacheWaiters puts all commands that wait for caches back into the queue, because the term
+// that made them wait is over. The caller holds p.mu.
+func (p *proposer) requeueCacheWaiters() {
 	for t, x := range p.mu.cacheWait {
 		delete(p.mu.cacheWait, t)
 		x.cacheWait = false

@@ -15,64 +15,76 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// compactor keeps the live log below Options.MaxLogBytes: at 85 % it takes a snapshot and lets raft drop what that
-// covers, except the newest quarter, from which followers that lag a little catch up without a snapshot. When the log
-// reaches the whole of it before that is done, this node's proposals wait.
+// compactor keeps the log below Options.MaxLogBytes. At 85 % it takes a snapshot and lets raft drop
+// the entries that the snapshot covers. The newest quarter stays, so that a follower that lags a
+// little catches up without a snapshot. If the log reaches the limit before the snapshot is done,
+// this node's proposals wait.
 type compactor struct {
-	node       *Node
-	wake       chan struct{}   // cap 1: the log has grown past the threshold
-	low        chan struct{}   // cap 1: the disk has little room
-	request    chan chan error // Node.Snapshot
-	stay       atomic.Int64    // bytes of the entries that had to stay at the last compaction
-	stateBytes int64           // bytes of the state at the last compaction; only run uses it
-	rest       time.Time       // until then a disk with little room is left alone: the last snapshot for its sake failed; the same
+	node          *Node
+	logGrew       chan struct{}   // cap 1: the log has grown past the threshold
+	lowSpace      chan struct{}   // cap 1: the disk has little room
+	request       chan chan error // requests of Node.Compact, each with its reply channel
+	retainedBytes atomic.Int64    // size of the entries that the last compaction had to keep
+	stateBytes    int64           // size of the state at the last compaction; only run uses it
+	// After a failed snapshot, low disk space starts no other before notBefore. Only run uses it.
+	notBefore time.Time
 }
 
 const (
-	// trailingMin entries stay behind a snapshot at least, however large they are. A deposed leader's log differs from
-	// the cell's in at most entriesInFlight entries, the term's no-op, its barrier and one configuration. With more
-	// trailing entries than that a new leader's snapshot is always above everything that such a node has, which is what
-	// keeps hashicorp/raft 697, a node that installs the same snapshot for ever, from arising. So many of the newest stay;
-	// what was written beside the snapshot is among them, and raftLog keeps trailingFloor of those below it.
+	// At least trailingMin entries stay behind a snapshot. A deposed leader's log differs from the
+	// cell's log in at most entriesInFlight entries, the term's no-op, its barrier and one
+	// configuration. If more entries than that stay, a new leader's snapshot is always above
+	// everything that the deposed leader has. That prevents hashicorp/raft issue 697, in which a
+	// node installs the same snapshot for ever. The count includes entries that were written during
+	// the snapshot, so raftLog also keeps trailingFloor entries below the snapshot.
 	trailingMin = 256
-	// trailingFloor is trailingMin where entries are so large that trailingMin of them alone would fill the log.
+	// trailingFloor replaces trailingMin if entries are so large that trailingMin of them would
+	// fill the log.
 	trailingFloor = 4 * (entriesInFlight + 3)
 )
 
 func newCompactor(n *Node) *compactor {
-	return &compactor{node: n, wake: make(chan struct{}, 1), low: make(chan struct{}, 1), request: make(chan chan error), stateBytes: math.MaxInt64}
+	return &compactor{
+		node:       n,
+		logGrew:    make(chan struct{}, 1),
+		lowSpace:   make(chan struct{}, 1),
+		request:    make(chan chan error),
+		stateBytes: math.MaxInt64,
+	}
 }
 
-// threshold is how large the log may grow before it is compacted: 85 % of MaxLogBytes, or, where the few entries that must
-// stay are larger than half of that, in proportion to them. Else each batch would take another snapshot.
+// threshold returns the size of the log at which it is compacted: 85 % of MaxLogBytes. If the
+// entries that must stay fill more than half of MaxLogBytes, the threshold grows in proportion to
+// them. Otherwise each batch would start another snapshot.
 func (c *compactor) threshold() int64 {
-	return max(c.node.opts.MaxLogBytes/100*85, c.stay.Load()/10*17)
+	return max(c.node.opts.MaxLogBytes/100*85, c.retainedBytes.Load()/10*17)
 }
 
-// grew is called by the fsm after each batch. It never blocks.
-func (c *compactor) grew() {
+// wakeIfDue starts a compaction if the log has reached the threshold. It is called after each
+// applied batch, and never blocks.
+func (c *compactor) wakeIfDue() {
 	size := c.node.store.LogBytes()
 	if size < c.threshold() {
 		return
 	}
-	life.Wake(c.wake)
+	life.Wake(c.logGrew)
 }
 
 // run takes one snapshot at a time.
 func (c *compactor) run() {
 	n := c.node
-	rests := pace.Pause{Min: time.Second, Max: time.Minute}
+	backoff := pace.Pause{Min: time.Second, Max: time.Minute}
 	for {
 		var reply chan error
 		select {
-		case <-c.low:
-			if time.Now().Before(c.rest) {
+		case <-c.lowSpace:
+			if time.Now().Before(c.notBefore) {
 				continue
 			}
-			if !c.relieves() {
+			if !c.wouldFreeSpace() {
 				continue
 			}
-		case <-c.wake:
+		case <-c.logGrew:
 			if n.store.LogBytes() < c.threshold() {
 				continue
 			}
@@ -84,15 +96,15 @@ func (c *compactor) run() {
 		err := c.compact()
 		if err == nil {
 			c.stateBytes = size
-			rests.Reset()
+			backoff.Reset()
 		} else {
-			c.rest = time.Now().Add(rests.Next())
+			c.notBefore = time.Now().Add(backoff.Next())
 		}
 		if reply != nil {
 			reply <- err // cap 1
 		} else if err != nil && n.Life().Err() == nil {
 			n.log.Warn("snapshot failed; the log grows until one succeeds", "err", err, "bytes", n.store.LogBytes())
-			select { // the next batch wakes us, but not at once
+			select { // pause, because the next batch asks for another attempt
 			case <-time.After(time.Second):
 			case <-n.Life().Done():
 				return
@@ -101,26 +113,29 @@ func (c *compactor) run() {
 	}
 }
 
-// relieves reports whether a snapshot gives back disk space that is needed: of a state that has become smaller. Without it a cell
-// that has filled its own disks would refuse to grow for ever: what was deleted stands in the snapshots, and the log does not grow
-// either. Each snapshot takes an eighth less than the one before, so they come to an end.
-func (c *compactor) relieves() bool {
-	return c.node.space.left() != wire.RoomEnough && c.node.root.Load().Counts().Bytes < c.stateBytes/8*7
+// wouldFreeSpace reports whether the disk is short of space, and a snapshot would free some because
+// the state has shrunk. Without such snapshots, a cell that has filled its disks would refuse new
+// data for ever: the deleted data stays in the old snapshots, and the log does not grow enough to
+// cause a new one. The state must have shrunk by an eighth each time, so the snapshots come to an
+// end.
+func (c *compactor) wouldFreeSpace() bool {
+	return c.node.space.roomLeft() != wire.RoomEnough && c.node.root.Load().Counts().Bytes < c.stateBytes/8*7
 }
 
-// compact takes a snapshot and drops what it covers.
+// compact takes a snapshot, and drops the log entries that the snapshot covers.
 func (c *compactor) compact() error {
 	n := c.node
 	r := n.raft.Load()
-	keep := max(trailingFloor, min(trailingMin, n.store.Trailing(n.opts.MaxLogBytes/2)), n.store.Trailing(n.opts.MaxLogBytes/4))
+	fitInHalf, fitInQuarter := n.store.Trailing(n.opts.MaxLogBytes/2), n.store.Trailing(n.opts.MaxLogBytes/4)
+	keep := max(trailingFloor, min(trailingMin, fitInHalf), fitInQuarter)
 	n.reloadRaft(func(c *raft.ReloadableConfig) { c.TrailingLogs = keep })
 	f := r.Snapshot()
 	done := make(chan error, 1)
 	if !n.TryGo(func() { done <- n.awaitFuture(f) }) {
 		return n.StopCause()
 	}
-	// While the snapshot is written the log may reach its limit. Only this node's own proposals wait then; what a
-	// leader sends is always taken.
+	// The log may reach its limit while the snapshot is written. Then only this node's own
+	// proposals wait. Entries from a leader are always stored.
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	full := false
@@ -136,7 +151,7 @@ func (c *compactor) compact() error {
 				err = nil
 			}
 			if err == nil {
-				c.stay.Store(n.store.NewestBytes(max(trailingFloor, int(n.owed()))))
+				c.retainedBytes.Store(n.store.NewestBytes(max(trailingFloor, int(n.entriesToRetain()))))
 			}
 			return err
 		case <-tick.C:
@@ -150,16 +165,18 @@ func (c *compactor) compact() error {
 	}
 }
 
-// owed gives how many of the newest entries a member needs that was sent a snapshot and catches up now. A snapshot can take longer
-// over a slow line than the log lives: without the entries behind it the next one would follow, for ever. But where they are more
-// than the snapshot itself, the next one is cheaper, and while the disk has little room nobody is waited for.
-func (n *Node) owed() (entries uint64) {
+// entriesToRetain returns how many of the newest log entries must stay for members that catch up
+// after a snapshot. Over a slow line, sending a snapshot can take longer than entries stay in the
+// log. Without the entries that follow the snapshot, the member would need one snapshot after the
+// other. Nothing is retained for a member if the entries are larger than a new snapshot, or if the
+// disk has little room.
+func (n *Node) entriesToRetain() (entries uint64) {
 	last, err := n.store.Logs().LastIndex()
-	if err != nil || n.space.left() != wire.RoomEnough {
+	if err != nil || n.space.roomLeft() != wire.RoomEnough {
 		return 0
 	}
 	for _, m := range n.transport.CatchingUp() {
-		needs := last - min(m.Has, last) + 1 // requests name the entry before their first
+		needs := last - min(m.Has, last) + 1 // raft's request also names the entry before its first
 		if needs <= n.store.Trailing(m.Bytes) {
 			entries = max(entries, needs)
 		}
@@ -167,16 +184,16 @@ func (n *Node) owed() (entries uint64) {
 	return entries
 }
 
-// Compact takes a snapshot now, and drops what it covers from the log.
+// Compact takes a snapshot now, and drops the log entries that the snapshot covers.
 func (n *Node) Compact(ctx context.Context) error {
-	// A select takes any case that is ready.
+	// Check these first, because the select below picks any of its ready cases.
 	if err := rule.Ended(ctx); err != nil {
 		return err
 	}
 	if n.Stopped() {
 		return n.StopCause()
 	}
-	request := n.compactor.request // taken once the compactor runs
+	request := n.compactor.request // the send blocks until the compactor runs
 	reply := make(chan error, 1)
 	for {
 		select {

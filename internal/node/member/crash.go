@@ -19,28 +19,29 @@ import (
 )
 
 const (
-	// crashCallsMax bounds the reports that are on their way to the cell leader. When a machine's
+	// crashCallsMax bounds the crash reports that are in flight to the cell leader. If a machine's
 	// thousand clients are killed together, reads on the same stream must still get through.
 	crashCallsMax = 64
 
-	crashPauseMax = time.Second // between two attempts under one cell leader
-	removeTimeout = time.Minute // then AutoReplace is left to remove a member that has crashed
+	crashPauseMax = time.Second // the longest pause between two reports to one cell leader
+	removeTimeout = time.Minute // after this time the removal of a crashed member is left to AutoReplace
 
-	// ownNonceTag begins the nonce of each session that a node with ReleaseOnCrash opens for itself.
-	// Node and principal would not tell these from the sessions of a dialled client that uses the
-	// node's certificate. The nonces of all other sessions are random. It is stored: do not change it.
+	// ownNonceTag begins the nonce of each session that a node with ReleaseOnCrash opens for
+	// itself. Node and principal would not tell these from the sessions of a dialled client that
+	// uses the node's certificate. The nonces of all other sessions are random. It is stored: do
+	// not change it.
 	ownNonceTag = "\x00release"
 )
 
-// crashes is what a member keeps for ReleaseOnCrash.
-type crashes struct {
-	calls        chan struct{} // a place for each report that is on its way
+// crashState is what a member keeps for ReleaseOnCrash.
+type crashState struct {
+	calls        chan struct{} // a semaphore for the crash reports in flight
 	nonce        [16]byte      // ownNonceTag, and random bytes that stand for this run of the node
 	earlierEnded atomic.Bool   // EndEarlierSessions has nothing more to do
 }
 
-func newCrashes() *crashes {
-	c := &crashes{calls: make(chan struct{}, crashCallsMax)}
+func newCrashState() *crashState {
+	c := &crashState{calls: make(chan struct{}, crashCallsMax)}
 	rand.Read(c.nonce[:])
 	copy(c.nonce[:], ownNonceTag)
 	return c
@@ -72,12 +73,13 @@ func (n *Node) ReportCrash(ctx context.Context, crash wire.Crash) error {
 	pause := pace.Pause{Min: pace.Retry, Max: crashPauseMax}
 	for {
 		to := n.proposer.route()
-		err := n.tellLeaderOfCrash(ctx, to, crash)
+		err := n.sendCrashReport(ctx, to, crash)
 		if err == nil {
 			return nil
 		}
-		// A leader of an older release leaves the sessions to their leases, but the next may know better.
-		if errors.Is(err, transport.ErrNoHandler) && !slices.ContainsFunc(crash.Sessions, n.sessionLives) {
+		// A leader of an older release ignores the report, and the sessions end with their leases.
+		// Keep trying while they live, because the next leader may have a newer release.
+		if errors.Is(err, transport.ErrNoHandler) && !slices.ContainsFunc(crash.Sessions, n.isSessionLive) {
 			return nil
 		}
 		select {
@@ -92,17 +94,17 @@ func (n *Node) ReportCrash(ctx context.Context, crash wire.Crash) error {
 	}
 }
 
-func (n *Node) sessionLives(id uint64) bool {
+func (n *Node) isSessionLive(id uint64) bool {
 	_, live := n.Root().Session(id)
 	return live
 }
 
-// tellLeaderOfCrash makes one attempt.
-func (n *Node) tellLeaderOfCrash(ctx context.Context, to route, crash wire.Crash) error {
+// sendCrashReport makes one attempt to report a crash to the leader of a route.
+func (n *Node) sendCrashReport(ctx context.Context, to route, crash wire.Crash) error {
 	if to.term == nil && to.server == "" {
 		return transport.ErrNotLeader
 	}
-	ctx, cancel := to.bound(ctx)
+	ctx, cancel := to.bindContext(ctx)
 	defer cancel()
 	select {
 	case n.crashes.calls <- struct{}{}:
@@ -119,19 +121,19 @@ func (n *Node) tellLeaderOfCrash(ctx context.Context, to route, crash wire.Crash
 
 // answerCrash is the cell leader's side of ReportCrash.
 func (n *Node) answerCrash(ctx context.Context, from transport.PeerInfo, question []byte) ([]byte, error) {
-	if err := n.wantMember(from); err != nil {
+	if err := n.checkMember(from); err != nil {
 		return nil, err
 	}
-	term, crash, err := leaderCall(n, question, wire.ParseCrash)
+	term, crash, err := parseLeaderCall(n, question, wire.ParseCrash)
 	if err != nil {
 		return nil, err
 	}
 	return nil, term.EndCrashed(ctx, crash)
 }
 
-// RemoveCrashed has the cell remove a member without a disk whose process is proved to have ended. It
-// is the removal that the member would have asked for in Close, and the cell refuses it in the same
-// cases.
+// RemoveCrashed has the cell remove a member without a disk whose process is proved to have ended.
+// It is the removal that the member would have asked for in Close, and the cell refuses it in the
+// same cases.
 func (n *Node) RemoveCrashed(ctx context.Context, server raft.ServerID) error {
 	ctx, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
@@ -163,9 +165,10 @@ func (n *Node) VotesAlone() bool {
 // EndEarlierSessions ends the sessions that earlier runs of this node opened with OwnNonce, if the
 // node is the only voter. Once it has returned nil, it does nothing.
 //
-// The lock on the data directory is the proof: this run has it, so the earlier one has ended, or has
-// closed its node and with it the contexts of its locks. In a larger cell the lock proves nothing,
-// because the other process may have a copy of the directory and be served by the same cell.
+// The lock on the data directory is the proof: this run has it, so the earlier one has ended, or
+// has closed its node and with it the contexts of its locks. In a larger cell the lock proves
+// nothing, because the other process may have a copy of the directory and be served by the same
+// cell.
 func (n *Node) EndEarlierSessions(ctx context.Context) error {
 	if n.crashes.earlierEnded.Load() {
 		return nil

@@ -11,45 +11,49 @@ import (
 
 // detector makes this node's raft notice a dead cell leader in time.
 //
-// By itself a follower of raft looks at its last contact when a random timer of one to two HeartbeatTimeouts fires, and
-// when the contact is younger than that, not again before another one: up to three in all. And because followers that
-// have not noticed refuse pre-votes, a cell waits for the last of them. So the detector looks when the contact is
-// HeartbeatTimeout old, and already at three quarters of that, the leader's own lease, when the leader's control stream
-// broke, as it does at once when a process dies. Then it has raft look, by a reloaded timeout, which raft answers by
-// letting its timer fire.
+// A follower in raft checks its last contact when a random timer of one to two HeartbeatTimeouts
+// fires. If the contact is too young, it does not check again before the next timer, so it may need
+// three timeouts in all. The cell waits for its slowest follower, because followers that have not
+// noticed refuse pre-votes.
 //
-// The only voter of a cell looks as soon as it runs.
+// So the detector makes raft check when the contact is one HeartbeatTimeout old. If the leader's
+// control stream broke, as it does at once when a process dies, three quarters of that are enough,
+// which is the leader's own lease. The detector reloads raft's timeout, which makes raft's timer
+// fire.
 //
-// A follower that is wrong disturbs nobody: the others still have their leader and refuse it a pre-vote.
+// The only voter of a cell checks as soon as it runs.
+//
+// A follower that is wrong disturbs nobody: the others still have their leader and refuse it a
+// pre-vote.
 type detector struct {
-	node *Node
-	lost chan raft.ServerID // cap 8: whose control stream broke; more are dropped, the timeout remains
+	node          *Node
+	brokenStreams chan raft.ServerID // cap 8: servers whose control stream broke; if it is full, the timeout is the fallback
 }
 
 func newDetector(n *Node) *detector {
-	return &detector{node: n, lost: make(chan raft.ServerID, 8)}
+	return &detector{node: n, brokenStreams: make(chan raft.ServerID, 8)}
 }
 
-// gone is called by the transport when a server's control stream to this node broke. It never blocks.
-func (d *detector) gone(id raft.ServerID) {
+// reportBrokenStream is called when a server's control stream to this node broke. It never blocks.
+func (d *detector) reportBrokenStream(id raft.ServerID) {
 	select {
-	case d.lost <- id:
+	case d.brokenStreams <- id:
 	default:
 	}
 }
 
-// run looks until the node stops. It sleeps until the last contact would be too old.
+// run watches the leader until the node stops. It sleeps until the last contact would be too old.
 func (d *detector) run() {
 	n := d.node
 	r := n.raft.Load()
 	full := n.opts.HeartbeatTimeout
 	short := leaderLease(full)
-	look := func() {
+	checkNow := func() {
 		n.reloadRaft(func(c *raft.ReloadableConfig) { c.HeartbeatTimeout = full })
 		n.reloadRaft(func(c *raft.ReloadableConfig) { c.HeartbeatTimeout = short })
 	}
 	if slices.Equal(n.Voters(), []raft.ServerID{n.server}) {
-		look()
+		checkNow()
 	}
 	var broken raft.ServerID // the leader whose stream broke
 	for {
@@ -60,10 +64,10 @@ func (d *detector) run() {
 			if leader == broken {
 				limit = short
 			}
-			limit += d.rank(leader) * full / 20
+			limit += d.followerRank(leader) * full / 20
 			wait = limit - time.Since(r.LastContact())
 			if wait <= 0 {
-				look()
+				checkNow()
 				wait = full
 			} else if wait > full/2 {
 				n.reloadRaft(func(c *raft.ReloadableConfig) { c.HeartbeatTimeout = full })
@@ -72,7 +76,7 @@ func (d *detector) run() {
 		t := time.NewTimer(max(wait, time.Millisecond))
 		select {
 		case <-t.C:
-		case broken = <-d.lost:
+		case broken = <-d.brokenStreams:
 		case <-n.Life().Done():
 			t.Stop()
 			return
@@ -81,8 +85,9 @@ func (d *detector) run() {
 	}
 }
 
-// rank gives followers different moments to look, so that they do not all stand for election in the same one.
-func (d *detector) rank(leader raft.ServerID) time.Duration {
+// followerRank returns this node's place among the followers that vote. Each follower checks at
+// another moment, so that they do not all stand for election at once.
+func (d *detector) followerRank(leader raft.ServerID) time.Duration {
 	ids := d.node.Voters()
 	slices.Sort(ids)
 	rank := 0
@@ -97,13 +102,13 @@ func (d *detector) rank(leader raft.ServerID) time.Duration {
 	return time.Duration(rank)
 }
 
-// leaderLease is how long a leader goes on without hearing from a majority.
+// leaderLease returns how long a leader stays in office without hearing from a majority.
 func leaderLease(heartbeat time.Duration) time.Duration { return heartbeat * 3 / 4 }
 
-// reloadRaft changes what raft can change while it runs. Several goroutines do.
+// reloadRaft changes raft's reloadable configuration. It is safe for concurrent use.
 func (n *Node) reloadRaft(change func(*raft.ReloadableConfig)) {
-	n.reload.Lock()
-	defer n.reload.Unlock()
+	n.reloadMu.Lock()
+	defer n.reloadMu.Unlock()
 	r := n.raft.Load()
 	old := r.ReloadableConfig()
 	c := old

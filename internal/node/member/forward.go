@@ -12,57 +12,61 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// The way of forwarded commands, and who waits for whom:
+// The way of forwarded commands:
 //
-//	proposer.fillFrame     what is urgent travels in frames of its own
-//	  proposer.forwardFrame  one of the few frames; one that is slow makes room for the next
-//	    Node.answerForward     at the leader, whose queue they join: the frame is answered when all of it is
-//	      proposer.giveBack      or when some are, and others have to wait for a client's cache, or for the log
-//	  proposer.forwardAlone  those wait in frames of their own
+//	proposer.fillFrame          takes a batch; urgent commands travel in frames of their own
+//	  proposer.forwardFrame     sends it; a slow frame makes room for the next one
+//	    Node.answerForward      on the leader: queues the commands, and answers when all are decided
+//	      proposer.refuseBlocked  refuses commands that wait for a client's cache or a full log
+//	  proposer.forwardAlone     sends each refused command again, in a frame of its own
 
-// fillFrame takes from one queue what fits into a frame. Called with mu held, when one of them leaves.
+// fillFrame moves as many commands as fit into a frame from one queue to b. The caller holds p.mu,
+// and has checked that one of the queues may send.
 func (p *proposer) fillFrame(b *batch) {
 	queue := &p.mu.normal
-	b.frame = &p.mu.frames
+	b.frameCount = &p.mu.frames
 	if p.maySend(p.mu.urgent, p.mu.urgentFrames) {
-		queue, b.frame = &p.mu.urgent, &p.mu.urgentFrames
+		queue, b.frameCount = &p.mu.urgent, &p.mu.urgentFrames
 	}
-	p.fill(b, queue)
-	*b.frame++
+	p.fillBatch(b, queue)
+	*b.frameCount++
 }
 
-// maySend reports whether what is in a queue may leave beside so many frames. Called with mu held.
+// maySend reports whether a queue has commands, and may send them beside the frames that it has in
+// flight. The caller holds p.mu.
 func (p *proposer) maySend(queue []*proposal, frames int) bool {
-	return len(queue) > 0 && frames < fewFrames
+	return len(queue) > 0 && frames < framesInFlight
 }
 
-// forwardFrame forwards a batch. If that took long, another goroutine has taken this one's place, and it reports false.
+// forwardFrame forwards a batch to the leader. If that takes long, it starts another worker in the
+// place of the calling one, and returns false.
 func (p *proposer) forwardFrame(b *batch, r route) bool {
-	slow := time.AfterFunc(framePatience, func() {
+	slow := time.AfterFunc(slowFrameTime, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if b.frame != nil {
-			*b.frame--
-			b.frame = nil
+		if b.frameCount != nil {
+			*b.frameCount--
+			b.frameCount = nil
 			p.node.GoRaft(p.run)
 		}
 	})
-	p.forward(b, r)
+	p.forwardBatch(b, r)
 	slow.Stop()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if b.frame == nil {
+	if b.frameCount == nil {
 		return false
 	}
-	*b.frame--
-	b.frame = nil
+	*b.frameCount--
+	b.frameCount = nil
 	return true
 }
 
-// forwardAlone forwards one command in a frame of its own, unless this node leads or knows no leader. Called with mu held.
+// forwardAlone forwards one command in a frame of its own. It returns false if this node leads or
+// knows no leader. The caller holds p.mu.
 func (p *proposer) forwardAlone(x *proposal) bool {
-	r, b := p.mu.route, &batch{props: []*proposal{x}, commands: 1, bytes: int64(len(x.raw))}
-	if r.term != nil || r.server == "" || !p.node.TryGoRaft(func() { p.forward(b, r) }) {
+	r, b := p.mu.route, &batch{proposals: []*proposal{x}, commands: 1, bytes: int64(len(x.raw))}
+	if r.term != nil || r.server == "" || !p.node.TryGoRaft(func() { p.forwardBatch(b, r) }) {
 		return false
 	}
 	p.mu.commands += b.commands
@@ -70,33 +74,34 @@ func (p *proposer) forwardAlone(x *proposal) bool {
 	return true
 }
 
-// forward sends a batch to the cell leader in one frame and completes it with the answers. A frame that certainly did
-// not arrive is refused; one that perhaps did, without an answer, has an unknown outcome.
-func (p *proposer) forward(b *batch, r route) {
-	frame := make([]byte, 0, int(b.bytes)+6*len(b.props))
-	for _, x := range b.props {
+// forwardBatch sends a batch to the cell leader in one frame, and completes each proposal with the
+// leader's answer. If the frame certainly did not arrive, its commands are refused. If it may have
+// arrived and has no answer, their outcome is unknown.
+func (p *proposer) forwardBatch(b *batch, r route) {
+	frame := make([]byte, 0, int(b.bytes)+6*len(b.proposals))
+	for _, x := range b.proposals {
 		frame = wire.AppendCommand(frame, x.urgent, x.raw)
 	}
 	answer, err := p.node.transport.CallWithin(r.ctx, r.server, p.node.CallTimeout(), wire.KindForward, frame)
 	p.mu.Lock()
-	p.leave(b)
+	p.uncountBatch(b)
 	p.mu.Unlock()
 	if err != nil {
 		s := wire.Unknown
 		if errors.Is(err, transport.ErrNotSent) {
 			s = wire.Refused
 		}
-		for _, x := range b.props {
+		for _, x := range b.proposals {
 			x.complete(s, nil)
 		}
 		return
 	}
 	var refused []*proposal
-	for i, x := range b.props {
+	for i, x := range b.proposals {
 		s, result, rest, err := wire.ParseOutcome(answer)
 		if err != nil {
 			p.node.log.Warn("answer of the cell leader makes no sense", "leader", transport.NodeID(r.server), "err", err)
-			for _, y := range append(refused, b.props[i:]...) {
+			for _, y := range append(refused, b.proposals[i:]...) {
 				y.complete(wire.Unknown, nil)
 			}
 			return
@@ -109,14 +114,16 @@ func (p *proposer) forward(b *batch, r route) {
 		}
 	}
 	for _, x := range refused {
-		// A node that does not lead refuses all commands. The leader refuses only those that would delay the answers to the others.
-		x.alone = len(refused) < len(b.props)
+		// A node that does not lead refuses all commands. The leader refuses only those that would
+		// delay the answers to the others.
+		x.sendAlone = len(refused) < len(b.proposals)
 		x.complete(wire.Refused, nil)
 	}
 }
 
-// answerForward is the leader's side: it puts the commands of another node into its own queue and answers when all of
-// them are decided. What has to wait while others are decided it gives back.
+// answerForward handles a forwarded frame on the leader. It puts the commands into the leader's own
+// queue, and answers when all of them are decided. Commands that would delay the answer to the
+// others are refused, and the follower sends them again.
 func (n *Node) answerForward(ctx context.Context, _ transport.PeerInfo, frame []byte) ([]byte, error) {
 	count := 0
 	for rest := frame; len(rest) > 0; count++ {
@@ -129,8 +136,8 @@ func (n *Node) answerForward(ctx context.Context, _ transport.PeerInfo, frame []
 	if count == 0 {
 		return nil, nil
 	}
-	g := &group{first: make(chan struct{}), done: make(chan struct{})}
-	list, _ := n.proposer.lists.Get().(*[]proposal)
+	g := &forwardedFrame{firstDone: make(chan struct{}), done: make(chan struct{})}
+	list, _ := n.proposer.framePool.Get().(*[]proposal)
 	if list == nil {
 		list = new([]proposal)
 	}
@@ -138,18 +145,18 @@ func (n *Node) answerForward(ctx context.Context, _ transport.PeerInfo, frame []
 	for i := range props {
 		x := &props[i]
 		x.urgent, x.raw, frame, _ = wire.NextCommand(frame)
-		x.group = g
+		x.frame = g
 	}
 	g.size = len(props)
-	g.left.Store(int64(len(props)))
-	if n.stalled() || n.proposer.enqueueGroup(allowed(props)) == wire.Refused {
+	g.undecided.Store(int64(len(props)))
+	if n.isDiskStalled() || n.proposer.enqueueForwarded(refuseLeaderCommands(props)) == wire.Refused {
 		answer := make([]byte, len(props))
 		for i := range answer {
 			answer[i] = byte(wire.Refused)
 		}
 		return answer, nil
 	}
-	if err := n.awaitGroup(ctx, g); err != nil {
+	if err := n.awaitFrame(ctx, g); err != nil {
 		return nil, err // nobody waits for the answer any more
 	}
 	answer := make([]byte, 0, 48*len(props))
@@ -157,30 +164,30 @@ func (n *Node) answerForward(ctx context.Context, _ transport.PeerInfo, frame []
 		n := len(answer)
 		answer = wire.AppendOutcome(answer, props[i].status, &props[i].result)
 		if left := len(props) - i - 1; len(answer)+left > wire.MaxRPCPayload-answerOverhead {
-			answer = append(answer[:n], byte(wire.Unknown)) // it is asked for again, in another frame
+			answer = append(answer[:n], byte(wire.Unknown)) // the follower sends the command again, in another frame
 		}
 	}
-	clear(props) // all are decided, so nobody else knows them any more
+	clear(props) // all proposals are decided, so nothing else refers to them
 	*list = props[:0]
-	n.proposer.lists.Put(list)
+	n.proposer.framePool.Put(list)
 	return answer, nil
 }
 
-// awaitGroup waits until all commands of a frame are decided.
-func (n *Node) awaitGroup(ctx context.Context, g *group) error {
+// awaitFrame waits until all commands of a forwarded frame are decided.
+func (n *Node) awaitFrame(ctx context.Context, g *forwardedFrame) error {
 	select {
 	case <-g.done:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-g.first:
+	case <-g.firstDone:
 	}
 	select {
-	case <-g.done: // nearly always: one entry had all of them
+	case <-g.done: // the usual case: one entry had all of the frame's commands
 		return nil
 	default:
 	}
-	late := time.NewTicker(framePatience)
+	late := time.NewTicker(slowFrameTime)
 	defer late.Stop()
 	for {
 		select {
@@ -189,15 +196,16 @@ func (n *Node) awaitGroup(ctx context.Context, g *group) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-late.C:
-			n.proposer.giveBack(g) // again and again: what is in the queue now may have to wait later
+			n.proposer.refuseBlocked(g) // repeatedly, because a queued command may be blocked later
 		}
 	}
 }
 
-// giveBack refuses those of a frame's commands that wait for something else than their turn.
-func (p *proposer) giveBack(g *group) {
+// refuseBlocked refuses the commands of a forwarded frame that wait for a client's cache or for a
+// full log.
+func (p *proposer) refuseBlocked(g *forwardedFrame) {
 	var back []*proposal
-	mine := func(x *proposal) bool { return x.group == g }
+	mine := func(x *proposal) bool { return x.frame == g }
 	p.mu.Lock()
 	for t, x := range p.mu.cacheWait {
 		if mine(x) {
@@ -206,9 +214,9 @@ func (p *proposer) giveBack(g *group) {
 			back = append(back, x)
 		}
 	}
-	p.discount(back)
+	p.uncountProposals(back)
 	if p.mu.logFull {
-		back = p.takeOut(&p.mu.normal, mine, back)
+		back = p.extractMatching(&p.mu.normal, mine, back)
 	}
 	p.mu.Unlock()
 	for _, x := range back {
@@ -217,12 +225,13 @@ func (p *proposer) giveBack(g *group) {
 	}
 }
 
-// answerOverhead is more than a frame has besides the answer.
+// answerOverhead is an upper bound for the bytes that a frame has in addition to the answer.
 const answerOverhead = 64
 
-// allowed refuses what only the cell leader itself may decide, and gives the rest. An honest node sends such a command
-// when it has just lost the leadership in which it decided it; the leader that it reaches now has its own.
-func allowed(props []proposal) []*proposal {
+// refuseLeaderCommands refuses forwarded commands that only the cell leader may propose, and
+// returns the others. An honest node forwards such a command if it has just lost the leadership.
+// The present leader makes its own decisions.
+func refuseLeaderCommands(props []proposal) []*proposal {
 	kept := make([]*proposal, 0, len(props))
 	for i := range props {
 		p := &props[i]

@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Commands that come in one frame do not wait for each other: what a client's cache holds up is given back, unexecuted, as soon
-// as the others are answered. By itself it waits.
+// Commands that come in one frame do not wait for each other: what a client's cache holds up is
+// given back, unexecuted, as soon as the others are answered. By itself it waits.
 func TestForwardedGivenBack(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		w := newCaller(t, n)
@@ -39,7 +39,7 @@ func TestForwardedGivenBack(t *testing.T) {
 			}
 			return outcomes, time.Since(began)
 		}
-		if got, took := ask(hot, other); got[0] != wire.Refused || got[1] != wire.Applied || took > 2*framePatience {
+		if got, took := ask(hot, other); got[0] != wire.Refused || got[1] != wire.Applied || took > 2*slowFrameTime {
 			t.Errorf("together: outcomes %v after %v", got, took)
 		}
 		if e, _ := n.Root().Get("/hot"); string(e.Data) != "old" {

@@ -14,41 +14,44 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// freshness is what FastGet knows about the age of local memory. Times are of Clock.Boot.
+// freshness tracks how old this node's state may be, for FastGet. Times are by Clock.Boot.
 type freshness struct {
 	mu struct {
 		sync.Mutex
-		pending []confirmation // answered, not yet applied here; indexes and times both ascend
+		pending []confirmation // for indexes that are not applied here yet, in ascending order
 	}
-	at    atomic.Int64 // when the newest question was sent whose index is applied here
-	known atomic.Bool  // there is one: this node has caught up since its start
-	took  atomic.Int64 // how long the last question to the leader was on its way; of a leader: the last one to a majority
+	confirmedAt atomic.Int64 // when the newest confirmation whose index is applied here was requested
+	caughtUp    atomic.Bool  // confirmedAt is set: this node has caught up since its start
+	roundTrip   atomic.Int64 // duration of the last request to the leader; on the leader, of the last quorum check
 
-	current atomic.Pointer[period] // see Node.Current
+	current atomic.Pointer[upToDatePeriod] // see Node.Current
 }
 
-// period lasts until this node next falls behind the cell; see Node.Current.
-type period struct {
+// upToDatePeriod lasts until this node next falls behind the cell; see Node.Current.
+type upToDatePeriod struct {
 	ctx context.Context
 	end context.CancelFunc
 }
 
-func newPeriod() *period {
+func newUpToDatePeriod() *upToDatePeriod {
 	ctx, end := context.WithCancel(context.Background())
-	return &period{ctx, end}
+	return &upToDatePeriod{ctx, end}
 }
 
+// confirmation is the leader's word that everything acknowledged before the time sent is at or
+// below index.
 type confirmation struct {
 	index uint64
 	sent  time.Duration
 }
 
-// confirmationsMax bounds what is remembered while this node lags; with more, the oldest answers merge into later ones,
-// which makes Age larger, never smaller.
+// confirmationsMax bounds the pending confirmations of a node that lags. Beyond it the oldest are
+// dropped, which makes Age larger and never smaller.
 const confirmationsMax = 64
 
-// confirmed notes that the leader, asked at sent, named index.
-func (n *Node) confirmed(index uint64, sent time.Duration) {
+// recordConfirmation records that the leader answered with index to a request that was sent at the
+// time sent.
+func (n *Node) recordConfirmation(index uint64, sent time.Duration) {
 	f := &n.freshness
 	f.mu.Lock()
 	if len(f.mu.pending) == confirmationsMax {
@@ -59,47 +62,50 @@ func (n *Node) confirmed(index uint64, sent time.Duration) {
 	n.updateAge(n.root.Load())
 }
 
-// updateAge moves the freshness up to what root has.
+// updateAge applies the pending confirmations whose indexes root has reached.
 func (n *Node) updateAge(root *state.State) {
 	f := &n.freshness
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for len(f.mu.pending) > 0 && f.mu.pending[0].index <= root.Index() {
-		f.set(f.mu.pending[0].sent)
+		f.advanceTo(f.mu.pending[0].sent)
 		f.mu.pending = f.mu.pending[1:]
 	}
 }
 
-// confirmedAsLeader notes a good confirm round. The leader's memory is as of the start of that round.
-func (n *Node) confirmedAsLeader(started time.Duration) {
+// recordQuorumCheck records a successful confirm round. The leader's state is at least as new as
+// the start of that round.
+func (n *Node) recordQuorumCheck(started time.Duration) {
 	f := &n.freshness
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.took.Store(int64(n.clock.Boot() - started))
-	f.set(started)
+	f.roundTrip.Store(int64(n.clock.Boot() - started))
+	f.advanceTo(started)
 }
 
-func (f *freshness) set(t time.Duration) {
-	if !f.known.Load() || int64(t) > f.at.Load() {
-		f.at.Store(int64(t))
-		f.known.Store(true)
+func (f *freshness) advanceTo(t time.Duration) {
+	if !f.caughtUp.Load() || int64(t) > f.confirmedAt.Load() {
+		f.confirmedAt.Store(int64(t))
+		f.caughtUp.Store(true)
 	}
 }
 
-// Age returns how old what is readable here may be, or ErrNoLeader before this node has caught up once.
+// Age returns how old this node's state may be, or ErrNoLeader if the node has not caught up since
+// its start.
 func (n *Node) Age() (time.Duration, error) {
-	if !n.freshness.known.Load() {
+	if !n.freshness.caughtUp.Load() {
 		return 0, fmt.Errorf("%w: this node has not caught up with the cell since it started", fault.ErrNoLeader)
 	}
-	return max(n.clock.Boot()-time.Duration(n.freshness.at.Load()), 0), nil
+	return max(n.clock.Boot()-time.Duration(n.freshness.confirmedAt.Load()), 0), nil
 }
 
-// refresh keeps Age small, and lets this node catch up after its start, when nobody reads.
-func (n *Node) refresh() {
+// runAgeRefresher asks the leader for its index until the node stops. That keeps Age small and lets
+// the node catch up after its start, even if nobody reads.
+func (n *Node) runAgeRefresher() {
 	behind := false
 	for {
 		ctx, cancel := context.WithTimeout(n.Life(), n.CallTimeout())
-		err := n.refreshOnce(ctx)
+		err := n.refreshAge(ctx)
 		cancel()
 		if err != nil && n.Life().Err() == nil {
 			n.log.Debug("not in touch with the cell", "err", err)
@@ -109,13 +115,15 @@ func (n *Node) refresh() {
 			behind = false
 		case t.Leader != "" && !behind:
 			behind = true
-			n.freshness.current.Swap(newPeriod()).end()
+			n.freshness.current.Swap(newUpToDatePeriod()).end()
 		}
 		pause := n.opts.HeartbeatTimeout
 		if age, err := n.Age(); err == nil {
 			pause = max(pause-age, pause/2)
 		}
-		t := time.NewTimer(pace.Earlier(pause, n.heartbeatInterval())) // this node is awake then anyhow, and the leader if their clocks agree
+		// Wake up on a heartbeat tick. This node is awake then anyway, and so is the leader if
+		// their clocks agree.
+		t := time.NewTimer(pace.Earlier(pause, n.heartbeatInterval()))
 		select {
 		case <-t.C:
 		case <-n.Life().Done():
@@ -125,21 +133,24 @@ func (n *Node) refresh() {
 	}
 }
 
-// Current gives a context that ends when this node next falls behind a cell that has a leader. A client that only waits for events is
-// then better off with another member. Without a leader there is none to go to, and looking for one would only keep the cell busy.
+// Current returns a context that ends when this node next falls behind a cell that has a leader. A
+// client that only waits for events should then move to another member. If the cell has no leader,
+// no member is better, and a search would only keep the cell busy.
 func (n *Node) Current() context.Context { return n.freshness.current.Load().ctx }
 
-// refreshOnce asks the leader what it knows anyhow. Where that brings no answer, or this node has yet to catch up, it reads.
-func (n *Node) refreshOnce(ctx context.Context) error {
-	if r := n.proposer.route(); r.server != "" && n.freshness.known.Load() && n.askRecent(r) == nil {
+// refreshAge asks the leader for a recent index, which usually needs no confirm round. If that
+// fails, or if this node has not caught up yet, it makes a linearizable read.
+func (n *Node) refreshAge(ctx context.Context) error {
+	if r := n.proposer.route(); r.server != "" && n.freshness.caughtUp.Load() && n.requestRecentIndex(r) == nil {
 		return nil
 	}
 	_, err := n.Read(ctx)
 	return err
 }
 
-// askRecent gives up when the leader of r is no longer that.
-func (n *Node) askRecent(r route) error {
+// requestRecentIndex asks the leader of route r for a recently confirmed index, and records the
+// answer. It gives up when the route changes.
+func (n *Node) requestRecentIndex(r route) error {
 	ctx, cancel := context.WithTimeout(r.ctx, n.CallTimeout())
 	defer cancel()
 	sent := n.clock.Boot()
@@ -151,15 +162,15 @@ func (n *Node) askRecent(r route) error {
 	if err != nil {
 		return err
 	}
-	n.freshness.took.Store(int64(n.clock.Boot() - sent))
-	n.confirmed(known.Index, sent-known.Age)
+	n.freshness.roundTrip.Store(int64(n.clock.Boot() - sent))
+	n.recordConfirmation(known.Index, sent-known.Age)
 	return nil
 }
 
-// answerRecent is the leader's side of askRecent. It begins a confirm round only if the last one is no longer recent, so
-// that all members share one, however many they are.
+// answerRecent is the leader's side of requestRecentIndex. It starts a confirm round only if the
+// last round is too old, so that all members share one round.
 func (n *Node) answerRecent(ctx context.Context, _ transport.PeerInfo, _ []byte) ([]byte, error) {
-	if n.proposer.route().term == nil || n.stalled() {
+	if n.proposer.route().term == nil || n.isDiskStalled() {
 		return nil, transport.ErrNotLeader
 	}
 	age, err := n.Age()
@@ -171,6 +182,6 @@ func (n *Node) answerRecent(ctx context.Context, _ transport.PeerInfo, _ []byte)
 	if err != nil {
 		return nil, transport.ErrNotLeader
 	}
-	// The root after the age: it has what it had then, or more.
+	// Load the state after the age, so that the state is at least as new as the age says.
 	return wire.AppendRecent(nil, &wire.Recent{Index: n.root.Load().Index(), Age: age}), nil
 }

@@ -10,16 +10,19 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// sendHeartbeats has raft send its heartbeats to all followers at once, and together with this node's other periodic work.
+// sendHeartbeats has raft send its heartbeats to all followers at once, and together with this
+// node's other periodic work.
 //
-// By itself raft sends one to each follower every 20 to 40 ms, with the default HeartbeatTimeout, each at a moment of its own. In a
-// cell that has nothing to do, waking up for that was most of the leader's work. So while this node leads, raft's own timers are
-// set to more than the interval, and only fire if this goroutine is late. The goroutine shortens the timeout, and raft
-// reacts with a heartbeat to everybody. A follower hears four times in its HeartbeatTimeout from a leader that says nothing
-// else; one that has entries to send is heard by them as well.
+// By itself raft sends a heartbeat to each follower every 20 to 40 ms with the default
+// HeartbeatTimeout, each at another moment. In an idle cell, these wake-ups would be most of the
+// leader's work. So while this node leads, raft's own timers are longer than the interval, and fire
+// only if this goroutine is late. At each interval the goroutine shortens the timeout, and raft
+// reacts with a heartbeat to all followers. So a follower gets four heartbeats in each
+// HeartbeatTimeout.
 //
-// The timeouts are raft's for elections too. So the configured ones are back before they are needed: when the route
-// changes, which it does when this node leads no more, and while leadership is handed over.
+// raft uses the same timeouts for elections. So the configured values are restored before they are
+// needed: when the route changes because this node no longer leads, and during a transfer of the
+// leadership.
 func (n *Node) sendHeartbeats() {
 	every := n.heartbeatInterval()
 	timer := time.NewTimer(every)
@@ -50,9 +53,10 @@ func (n *Node) sendHeartbeats() {
 
 func (n *Node) heartbeatInterval() time.Duration { return n.opts.HeartbeatTimeout / 4 }
 
-// setLeaderTimeouts sets raft's timeouts to those of a leader, and has it send heartbeats now; or to those that were configured.
+// setLeaderTimeouts with on sets raft's timeouts to a leader's long values, and makes raft send
+// heartbeats now. Without on it restores the configured values.
 func (n *Node) setLeaderTimeouts(on bool) {
-	long := 10 * n.heartbeatInterval() // raft waits for a tenth of it, and up to twice that
+	long := 10 * n.heartbeatInterval() // raft's own heartbeat interval is one to two tenths of this
 	set := func(heartbeat time.Duration) {
 		n.reloadRaft(func(c *raft.ReloadableConfig) {
 			if on && !n.proposer.isPaused() {
@@ -66,20 +70,21 @@ func (n *Node) setLeaderTimeouts(on bool) {
 	set(long)
 }
 
-// blockedLimit is how long a leader stays whose heartbeats arrive while its entries do not. In this time a blocked stream is opened anew
-// several times.
-func (n *Node) blockedLimit() time.Duration { return max(10*time.Second, 5*n.transport.Silence()) }
+// blockedTimeout returns how long a leader stays in office while its heartbeats arrive and its
+// entries do not. In this time a blocked stream is reopened several times.
+func (n *Node) blockedTimeout() time.Duration { return max(10*time.Second, 5*n.transport.Silence()) }
 
-// stepDownIfBlocked gives up leadership if the others get this node's heartbeats but not its entries, as over a tunnel that drops large
-// packets. Nothing can be committed then, and nobody would elect another leader. The node stays if the others are no majority without it.
+// stepDownIfBlocked gives up leadership if the others get this node's heartbeats but not its
+// entries, as over a tunnel that drops large packets. Nothing can be committed then, and nobody
+// would elect another leader. The node stays if the others are no majority without it.
 func (n *Node) stepDownIfBlocked() {
 	voters := n.Voters()
-	take, others := 0, 0 // those who take entries, this node too; those who run, without it
+	receiving, others := 0, 0 // voters that take entries, with this node; voters that run, without it
 	var blocked []string
 	var unheard []raft.ServerID
 	for _, id := range voters {
 		if id == n.server {
-			take++
+			receiving++
 			continue
 		}
 		if _, silent, ok := n.transport.Matched(id); !ok || silent > n.transport.Silence() {
@@ -87,13 +92,13 @@ func (n *Node) stepDownIfBlocked() {
 			continue
 		}
 		others++
-		if n.transport.Blocked(id) < n.blockedLimit() {
-			take++
+		if n.transport.Blocked(id) < n.blockedTimeout() {
+			receiving++
 		} else {
 			blocked = append(blocked, transport.NodeID(id))
 		}
 	}
-	if len(blocked) == 0 || 2*take > len(voters) {
+	if len(blocked) == 0 || 2*receiving > len(voters) {
 		return
 	}
 	for _, id := range unheard {
@@ -104,7 +109,9 @@ func (n *Node) stepDownIfBlocked() {
 	if 2*others <= len(voters) {
 		return
 	}
-	n.log.Warn("leadership given up", "cause", "heartbeats arrive, and for "+n.blockedLimit().String()+" nothing larger has",
-		"members", strings.Join(blocked, ","), "cure", "check the MTU between the members, and firewalls that drop large packets")
-	n.transport.Rest(n.blockedLimit())
+	n.log.Warn("leadership given up",
+		"cause", "heartbeats arrive, and for "+n.blockedTimeout().String()+" nothing larger has",
+		"members", strings.Join(blocked, ","),
+		"cure", "check the MTU between the members, and firewalls that drop large packets")
+	n.transport.Rest(n.blockedTimeout())
 }

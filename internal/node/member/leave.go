@@ -16,80 +16,84 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// A voter that is closed stays until other voters that are closed at the same moment, as in a deploy, have ended their sessions. A
-// session ends through the log, and for that the cell needs its majority.
+// A voter that is being closed waits until other voters that are closed at the same moment, as in a
+// deploy, have ended their sessions. A session ends through the log, and for that the cell needs
+// its majority.
 //
-// If two voters leave, at least one knows of the other: each asks the other before it goes, and the question tells that it leaves. A
-// voter that knows of nobody leaves alone, and goes at once. The majority can do without one voter.
+// If two voters leave, at least one knows of the other: each asks the other before it goes, and the
+// request says that the sender leaves. A voter that knows of no other one goes at once, because the
+// majority can do without one voter.
 //
-// A node that cannot come back also has itself removed, since its vote would help nobody. If all voters leave, a nonvoter that stays (the
-// heir) gets a vote and removes them. Without an heir no cell is left to remove them, and none is needed.
+// A node without a disk cannot come back, so it also has itself removed. If all voters leave, a
+// nonvoter that stays (the successor) gets a vote and removes them. Without a successor the cell
+// ends, and nobody needs to be removed.
 
 const (
-	leaveMost  = 2 * time.Second       // from the start of Close: the longest wait for other voters
-	removeMost = 5 * time.Second       // from the start of Close: the longest wait for its removal
-	leavePause = 20 * time.Millisecond // between two questions to the others
+	leaveTimeout      = 2 * time.Second       // from the start of Close: the longest wait for other voters
+	removeSelfTimeout = 5 * time.Second       // from the start of Close: the longest wait for its removal
+	leavePause        = 20 * time.Millisecond // between two requests to the other members
 )
 
-// leaving is what a node knows of its own Close, and of other voters that are being closed.
-type leaving struct {
+// leaveState is what a node knows of its own Close, and of other members that are being closed.
+type leaveState struct {
 	begun, done atomic.Bool // this node has begun, and has finished, to end its sessions
 	since       time.Time   // when Close began; only Close uses it
 
 	mu struct {
 		sync.Mutex
-		others map[raft.ServerID]time.Time // when a voter said last that it leaves
+		others map[raft.ServerID]time.Time // when each member last said that it leaves
 	}
 }
 
-// Leave calls end, which ends this node's sessions, and returns when the node may go. It reports whether a member stays that could lead.
+// Leave calls end, which ends this node's sessions, and returns when the node may go. It reports
+// whether a member stays that could lead.
 func (n *Node) Leave(end func()) (stays bool) {
-	ctx, cancel := context.WithTimeout(n.Life(), leaveMost)
+	ctx, cancel := context.WithTimeout(n.Life(), leaveTimeout)
 	defer cancel()
 	n.leaving.since = time.Now()
 	n.leaving.begun.Store(true)
 	end()
 	n.leaving.done.Store(true)
 	if n.raft.Load() == nil {
-		return false // it is in no cell
+		return false // the node is in no cell
 	}
 	voters := n.Voters()
 	silent := make(map[raft.ServerID]bool)
 	if !slices.Contains(voters, n.server) {
 		if n.opts.Diskless {
-			n.askOthers(ctx, silent) // so that no voter takes this node for an heir
+			n.announceLeaving(ctx, silent) // so that no voter chooses this node as its successor
 		}
-		return true // they need this one for nothing
+		return true // the other members do not need a nonvoter
 	}
 	for began := time.Now(); ; {
-		s := n.askOthers(ctx, silent)
+		s := n.announceLeaving(ctx, silent)
 		switch {
-		case s.stay > len(voters)/2: // they need this one for nothing
+		case s.staying > len(voters)/2: // the voters that stay are a majority
 			return true
-		case s.ending:
-		case s.leave > 0 && s.sessions && time.Since(began) < n.opts.HeartbeatTimeout:
+		case s.endingSessions:
+		case s.leaving > 0 && s.hasSessions && time.Since(began) < n.opts.HeartbeatTimeout:
 			// Give the others a moment: they may be about to be closed too.
 		default:
-			return s.stay > 0 || n.findHeir(n.Life()) != ""
+			return s.staying > 0 || n.findSuccessor(n.Life()) != ""
 		}
 		if n.Pause(ctx, leavePause) != nil {
-			return s.stay > 0 || n.findHeir(n.Life()) != ""
+			return s.staying > 0 || n.findSuccessor(n.Life()) != ""
 		}
 	}
 }
 
-// RemoveSelf has the cell remove this node, after Leave. The cell refuses that if the others would be no majority. It gives up when no member
-// stays that could do it.
+// RemoveSelf has the cell remove this node; call it after Leave. The cell refuses if the other
+// voters would be no majority. RemoveSelf gives up when no member stays that could do the removal.
 func (n *Node) RemoveSelf() error {
-	ctx, cancel := context.WithDeadline(n.Life(), n.leaving.since.Add(removeMost))
+	ctx, cancel := context.WithDeadline(n.Life(), n.leaving.since.Add(removeSelfTimeout))
 	defer cancel()
 	n.TryGo(func() {
 		defer cancel()
 		for {
 			pause := leavePause
-			if !n.stays() {
-				// The heir may have got its vote during the search, which asks only nonvoters.
-				if n.findHeir(ctx) == "" && !n.stays() {
+			if !n.otherVoterStays() {
+				// The successor may have got its vote during the search, which asks only nonvoters.
+				if n.findSuccessor(ctx) == "" && !n.otherVoterStays() {
 					return
 				}
 				pause = n.opts.HeartbeatTimeout / 2
@@ -101,55 +105,61 @@ func (n *Node) RemoveSelf() error {
 	})
 	for {
 		_, err := n.AskLeader(ctx, &wire.MemberCall{Op: wire.MemberRemove, Server: string(n.server)})
-		// A leader that could not hand over tries again: its successor may have been closed just then.
+		// A leader that could not hand over tries again: its successor may have been closed just
+		// then.
 		if err == nil || !n.Leads() || n.Pause(ctx, leavePause) != nil {
 			return err
 		}
 	}
 }
 
-// stays reports whether there is a voter beside this node that has not said that it leaves.
-func (n *Node) stays() bool {
+// otherVoterStays reports whether another voter has not said that it leaves.
+func (n *Node) otherVoterStays() bool {
 	voters := n.Voters()
 	n.leaving.mu.Lock()
 	defer n.leaving.mu.Unlock()
-	return slices.ContainsFunc(voters, func(id raft.ServerID) bool { return id != n.server && n.leaving.mu.others[id].IsZero() })
+	return slices.ContainsFunc(voters, func(id raft.ServerID) bool {
+		return id != n.server && n.leaving.mu.others[id].IsZero()
+	})
 }
 
-// leaves reports whether a member has said lately that it leaves.
-func (n *Node) leaves(id raft.ServerID) bool {
+// isLeaving reports whether a member has said lately that it leaves.
+func (n *Node) isLeaving(id raft.ServerID) bool {
 	if id == n.server {
 		return n.leaving.begun.Load()
 	}
-	lately := leaveMost
+	lately := leaveTimeout
 	if n.opts.Diskless {
-		lately = removeMost
+		lately = removeSelfTimeout
 	}
 	n.leaving.mu.Lock()
 	defer n.leaving.mu.Unlock()
 	return time.Since(n.leaving.mu.others[id]) < lately
 }
 
-// noteLeaving notes that another member has said now that it leaves.
+// noteLeaving records that another member has just said that it leaves.
 func (n *Node) noteLeaving(id raft.ServerID) {
 	n.leaving.mu.Lock()
 	defer n.leaving.mu.Unlock()
 	if n.leaving.mu.others == nil {
 		n.leaving.mu.others = make(map[raft.ServerID]time.Time)
 	}
-	maps.DeleteFunc(n.leaving.mu.others, func(_ raft.ServerID, said time.Time) bool { return time.Since(said) > time.Minute }) // gone
+	maps.DeleteFunc(n.leaving.mu.others, func(_ raft.ServerID, said time.Time) bool {
+		return time.Since(said) > time.Minute
+	})
 	n.leaving.mu.others[id] = time.Now()
 }
 
-// leaveAnswers sums up what the other members answered.
+// leaveAnswers sums up the other members' answers to announceLeaving.
 type leaveAnswers struct {
-	stay, leave int  // voters
-	sessions    bool // one that stays has some of its own
-	ending      bool // one that leaves has not ended its sessions yet
+	staying, leaving int  // numbers of voters that stay, and of members that leave
+	hasSessions      bool // some member has sessions of its own
+	endingSessions   bool // some member that leaves has not ended its sessions yet
 }
 
-// askOthers tells all members that this one leaves, and asks them whether they do. Those that do not answer are asked once.
-func (n *Node) askOthers(ctx context.Context, silent map[raft.ServerID]bool) (s leaveAnswers) {
+// announceLeaving tells all members that this node leaves, and asks whether they leave too. It
+// skips the members in silent, and adds those that do not answer.
+func (n *Node) announceLeaving(ctx context.Context, silent map[raft.ServerID]bool) (s leaveAnswers) {
 	ctx, cancel := context.WithTimeout(ctx, n.opts.HeartbeatTimeout)
 	defer cancel()
 	type answer struct {
@@ -160,7 +170,7 @@ func (n *Node) askOthers(ctx context.Context, silent map[raft.ServerID]bool) (s 
 	answers := make(chan answer)
 	asked, voters := 0, len(n.Voters())
 	if id, _ := witness.In(n.Servers(), n.server); id != "" {
-		s.stay++
+		s.staying++
 	}
 	for _, m := range n.Configuration().Servers {
 		if m.ID == n.server || silent[m.ID] {
@@ -180,43 +190,44 @@ func (n *Node) askOthers(ctx context.Context, silent map[raft.ServerID]bool) (s 
 		a := <-answers
 		votes := a.from.Suffrage == raft.Voter
 		switch {
-		case errors.Is(a.err, transport.ErrNoHandler): // an older release does not say
+		case errors.Is(a.err, transport.ErrNoHandler): // an older release does not tell, and counts as staying
 			a.stands = 0
 		case a.err != nil:
 			silent[a.from.ID] = true
 			continue
 		}
 		leaves, has := a.stands&wire.FarewellLeaves != 0, a.stands&wire.FarewellSessions != 0
-		s.ending = s.ending || leaves && has
-		s.sessions = s.sessions || has
+		s.endingSessions = s.endingSessions || leaves && has
+		s.hasSessions = s.hasSessions || has
 		if votes && !leaves {
-			s.stay++
+			s.staying++
 		}
 		if leaves && n.opts.Diskless {
 			n.noteLeaving(a.from.ID)
 		}
-		if s.stay > voters/2 {
-			cancel() // one that is silent need not be waited for
+		if s.staying > voters/2 {
+			cancel() // a majority stays, so do not wait for silent members
 		}
 	}
 	n.leaving.mu.Lock()
 	defer n.leaving.mu.Unlock()
 	for _, said := range n.leaving.mu.others {
-		if time.Since(said) < leaveMost {
-			s.leave++
+		if time.Since(said) < leaveTimeout {
+			s.leaving++
 		}
 	}
 	return s
 }
 
-// answerFarewell tells a voter that leaves how this node stands.
+// answerFarewell tells a member that leaves whether this node leaves too, and whether it has
+// sessions.
 func (n *Node) answerFarewell(_ context.Context, from transport.PeerInfo, _ []byte) ([]byte, error) {
 	n.noteLeaving(from.Server)
 	var f wire.Farewell
 	has := n.opts.Sessions()
 	if n.leaving.begun.Load() {
 		f |= wire.FarewellLeaves
-		has = !n.leaving.done.Load() // they end here first
+		has = !n.leaving.done.Load() // during Close, the sessions count until Leave has ended them
 	}
 	if has {
 		f |= wire.FarewellSessions

@@ -8,14 +8,16 @@ import (
 	"github.com/chubbygo/chubby/internal/state"
 )
 
-// Listener hears what happens on a member, in order to tell people; package monitor has one. The member calls it from the state
-// machine and from the path of every write. So its methods must be safe for concurrent use, wait for nothing, and call no user code.
+// Listener is told what happens on a member, for logs and metrics; package monitor implements it.
+// The member calls it from the state machine and from the path of every write. So its methods must
+// be safe for concurrent use, wait for nothing, and call no user code.
 type Listener interface {
 	// LeaderChanged is called when the cell leader may have changed.
 	LeaderChanged(Leader)
 	// Applied is called for each batch of entries with events, when the new state is readable.
 	Applied(Batch)
-	// Wrote is called on the cell leader for each entry with commands that it brought into the log.
+	// Wrote is called on the cell leader for each entry with commands that the leader has
+	// committed.
 	Wrote(commands int, took time.Duration)
 	// Failed is called with the error of each command that failed on its way into the log.
 	Failed(error)
@@ -24,15 +26,15 @@ type Listener interface {
 // Leader is the cell leader, as far as this node knows.
 type Leader struct {
 	Server raft.ServerID // "" = none is known
-	Self   bool          // it is this node
-	Term   uint64        // the term in which it leads, or a newer one
+	Self   bool          // this node is the leader
+	Term   uint64        // the leader's term, or a newer one
 	Heard  time.Time     // when this node last heard from a leader; zero = never
 }
 
-// Batch is what the state machine made of some entries.
+// Batch is the state machine's output for a batch of log entries.
 type Batch struct {
 	Before, After *state.State
-	Events        []state.Event // valid only during the call: their memory is used again
-	Current       bool          // this node has caught up since its start; if not, the events may be long past
+	Events        []state.Event // valid only during the call, because the memory is reused
+	Current       bool          // this node has caught up since its start; if not, the events may be old
 	Leads         bool          // this node leads the cell
 }

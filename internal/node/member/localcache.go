@@ -14,67 +14,80 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// localCache answers this node's own callers what they have read before from memory, while another node leads the cell. It has
-// nothing but what that one has registered for this node, and nothing after its lease: see internal/protocol/cache.
+// localCache answers repeated reads of this node's own callers from memory, while another node
+// leads the cell. It has only entries that the leader has registered for this node, and only while
+// the leader's cache lease lasts; see internal/protocol/cache.
 //
-//	localCache.entry   what is there; else the first read of an entry goes on to Node.Read
-//	  Cache.Fill          the second has the leader register it
-//	    leaderWay.Ask       and takes it from this node's own state
+//	localCache.readEntry  returns a cached entry; the first read of an entry goes to Node.Read
+//	  Cache.Fill          at the second read, has the leader register the entry
+//	    cacheLeader.Ask   makes that call, and takes the entry from this node's own state
 type localCache struct {
-	node *Node
-	near *nearcache.Cache
-	seen recentReads
+	node        *Node
+	cache       *nearcache.Cache
+	recentReads recentReads
 }
 
-// localIdle is how many renewals there are without a read. A lease is short, and a read now and then is not worth them.
-const localIdle = 3
+// localIdleRenewals is how often the cache's lease is renewed without a read. The lease is short,
+// and rare reads are not worth the renewals.
+const localIdleRenewals = 3
 
 func newLocalCache(n *Node, maxBytes int64) *localCache {
-	l := &localCache{node: n, seen: newRecentReads()}
-	l.near = nearcache.New(nearcache.Config{
-		MaxBytes: maxBytes, Lease: readlease.Lease(n.opts.HeartbeatTimeout), Idle: localIdle, Rests: true,
-		Clock: n.clock, Logger: n.log, Life: n.Life(), TryGo: n.TryGo, Find: l.find,
+	l := &localCache{node: n, recentReads: newRecentReads()}
+	l.cache = nearcache.New(nearcache.Config{
+		MaxBytes: maxBytes,
+		Lease:    readlease.Lease(n.opts.HeartbeatTimeout),
+		Idle:     localIdleRenewals,
+		Rests:    true,
+		Clock:    n.clock,
+		Logger:   n.log,
+		Life:     n.Life(),
+		TryGo:    n.TryGo,
+		Find:     l.findLeader,
 	})
 	return l
 }
 
-// keeps reports whether the answer to q may be in a localCache: an entry, for this node's own callers.
-func (n *Node) keeps(q *wire.Query) bool {
-	return n.local != nil && q.Kind == wire.QueryEntry && q.Principal == n.opts.ID && q.Sequencer == (fence.Sequencer{})
+// isCacheable reports whether the localCache may have the answer to q: q reads one entry, for this
+// node's own callers.
+func (n *Node) isCacheable(q *wire.Query) bool {
+	return n.localCache != nil && q.Kind == wire.QueryEntry && q.Principal == n.opts.ID && q.Sequencer == (fence.Sequencer{})
 }
 
-// entry answers what is asked about the entry at a clean path. It reports false if Node.Read has to answer.
-func (l *localCache) entry(ctx context.Context, path string) (wire.Answer, bool) {
+// readEntry returns the entry at a clean path through the cache. It returns false if the caller
+// must use Node.Read instead.
+func (l *localCache) readEntry(ctx context.Context, path string) (wire.Answer, bool) {
 	n := l.node
-	if n.term.Load() != nil || rule.Ended(ctx) != nil || n.Stopped() { // who leads reads as fast by its own lease
+	if n.term.Load() != nil || rule.Ended(ctx) != nil || n.Stopped() { // the leader uses its read lease
 		return wire.Answer{}, false
 	}
-	if e, ok := l.near.Look(path); ok {
+	if e, ok := l.cache.Look(path); ok {
 		return wire.Answer{Entry: e}, true
 	}
 	root := n.root.Load()
 	if root == nil || root.Level() < level.LocalReads {
 		return wire.Answer{}, false
 	}
-	// What this node has may be old. It only tells whether it is worth while to ask for more than an index.
+	// This node's state may be old. It only helps to decide whether caching the entry is
+	// worthwhile.
 	e, _ := root.Get(path)
-	if e.Stat.Dir || e.Stat.Children > 0 || l.seen.first(path, e.Stat.Revision, n.clock.Boot()) || l.near.Asks(path) {
+	if e.Stat.Dir || e.Stat.Children > 0 ||
+		l.recentReads.isFirstRead(path, e.Stat.Revision, n.clock.Boot()) || l.cache.Asks(path) {
 		return wire.Answer{}, false
 	}
-	return l.near.Fill(ctx, path)
+	return l.cache.Fill(ctx, path)
 }
 
 var errLeads = errors.New("this node leads the cell")
 
-// find waits for another node that leads the cell.
-func (l *localCache) find(ctx context.Context) (nearcache.Leader, error) {
+// findLeader waits until another node leads the cell, and returns the way to call it.
+func (l *localCache) findLeader(ctx context.Context) (nearcache.Leader, error) {
 	for {
 		r := l.node.proposer.route()
 		switch {
 		case l.node.term.Load() != nil:
 			return nil, errLeads
 		case r.server != "":
-			return leaderWay{l.node, r}, nil
+			return cacheLeader{l.node, r}, nil
 		}
 		select {
 		case <-r.changed:
@@ -84,26 +97,29 @@ func (l *localCache) find(ctx context.Context) (nearcache.Leader, error) {
 	}
 }
 
-// leaderWay is the way to the leader of one route, and ends with that.
-type leaderWay struct {
+// cacheLeader makes the cache's calls to the leader of one route. It is valid until that route
+// changes.
+type cacheLeader struct {
 	node  *Node
 	route route
 }
 
-func (w leaderWay) Stands() bool { return w.route.ctx.Err() == nil }
+func (w cacheLeader) Stands() bool { return w.route.ctx.Err() == nil }
 
-func (w leaderWay) Ask(ctx context.Context, k wire.Kind, c wire.CacheCall) (a wire.CacheAnswer, err error) {
-	ctx, cancel := w.route.bound(ctx)
+func (w cacheLeader) Ask(ctx context.Context, k wire.Kind, c wire.CacheCall) (a wire.CacheAnswer, err error) {
+	ctx, cancel := w.route.bindContext(ctx)
 	defer cancel()
 	b, err := w.node.transport.Call(ctx, w.route.server, wire.LocalKinds[k], wire.AppendCacheCall(nil, &c))
 	if err != nil {
 		return a, err
 	}
-	if a, err = wire.ParseLocalAnswer(b); err != nil || k != wire.KindCacheFill {
+	a, err = wire.ParseLocalAnswer(b)
+	if err != nil || k != wire.KindCacheFill {
 		return a, err
 	}
-	// No older state will do: what changed the entry last may be the command at that index.
-	root, err := w.node.at(ctx, a.Index)
+	// Wait for the leader's index, because the command at that very index may have changed the
+	// entry.
+	root, err := w.node.awaitIndex(ctx, a.Index)
 	if err != nil {
 		return a, err
 	}
@@ -111,10 +127,10 @@ func (w leaderWay) Ask(ctx context.Context, k wire.Kind, c wire.CacheCall) (a wi
 	return a, nil
 }
 
-// answerLocal is the cell leader's side of Ask.
-func (n *Node) answerLocal(k wire.Kind) func(context.Context, transport.PeerInfo, []byte) ([]byte, error) {
+// localCacheHandler returns the cell leader's handler for one kind of call of cacheLeader.Ask.
+func (n *Node) localCacheHandler(k wire.Kind) func(context.Context, transport.PeerInfo, []byte) ([]byte, error) {
 	return func(ctx context.Context, from transport.PeerInfo, question []byte) ([]byte, error) {
-		term, c, err := leaderCall(n, question, wire.ParseCacheCall)
+		term, c, err := parseLeaderCall(n, question, wire.ParseCacheCall)
 		if err != nil {
 			return nil, err
 		}

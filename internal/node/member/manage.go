@@ -13,17 +13,18 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Manage does what somebody who looks after the cell asks for, through the member whose part it is: the cell leader, or the one
-// that is named. Errors follow the rule of three outcomes.
+// Manage sends an operator's call to the member that must execute it: the cell leader, or the
+// member that the call names. If the error does not match ErrUncertain, the call was certainly not
+// done.
 func (n *Node) Manage(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
 	if q.Op.Named() {
-		return n.askNamed(ctx, q)
+		return n.askNamedMember(ctx, q)
 	}
 	return n.AskLeader(ctx, q)
 }
 
-// askNamed asks the member that q names.
-func (n *Node) askNamed(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
+// askNamedMember sends an operator's call to the member that the call names.
+func (n *Node) askNamedMember(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
 	if err := rule.Ended(ctx); err != nil {
 		return nil, err
 	}
@@ -38,7 +39,7 @@ func (n *Node) askNamed(ctx context.Context, q *wire.MemberCall) (*wire.MemberAn
 		switch {
 		case transport.NodeID(s.ID) != q.ID:
 		case s.ID == n.server:
-			return n.serveNamed(ctx, q)
+			return n.serveNamedCall(ctx, q)
 		default:
 			return n.askMember(ctx, s.ID, q)
 		}
@@ -46,8 +47,9 @@ func (n *Node) askNamed(ctx context.Context, q *wire.MemberCall) (*wire.MemberAn
 	return nil, fmt.Errorf("%w: no such member", fault.ErrNotFound)
 }
 
-// serveNamed does what is asked of this very node.
-func (n *Node) serveNamed(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
+// serveNamedCall executes an operator's call that names this node: a check of the state, or a
+// snapshot.
+func (n *Node) serveNamedCall(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
 	var err error
 	switch {
 	case q.ID != n.opts.ID:
@@ -67,16 +69,18 @@ func (n *Node) serveNamed(ctx context.Context, q *wire.MemberCall) (*wire.Member
 	return new(wire.MemberAnswer), nil
 }
 
-// olderRelease is the error of a call that the member of this name does not know. It was not done.
-type olderRelease string
+// olderReleaseError means that the member with this ID does not know a call. The call was not done.
+type olderReleaseError string
 
-func (e olderRelease) Error() string {
-	return fmt.Sprintf("%v: member %s has an older release, which does not know this call; open it with the release of the others", fault.ErrConflict, string(e))
+func (e olderReleaseError) Error() string {
+	return fmt.Sprintf("%v: member %s has an older release, which does not know this call; "+
+		"open it with the release of the others", fault.ErrConflict, string(e))
 }
 
-func (olderRelease) Unwrap() error { return fault.ErrConflict }
+func (olderReleaseError) Unwrap() error { return fault.ErrConflict }
 
-// Fresh gives the nodes that want the place of a member with their ID, if this node leads the cell.
+// Fresh returns the nodes with empty disks that ask for the place of the member with their ID, if
+// this node leads the cell.
 func (n *Node) Fresh() []leadership.Fresh {
 	if term := n.proposer.route().term; term != nil {
 		return term.Fresh()
@@ -84,7 +88,7 @@ func (n *Node) Fresh() []leadership.Fresh {
 	return nil
 }
 
-// AwaitingVote gives the members that wait for their vote, if this node leads.
+// AwaitingVote returns the members that wait for their vote, if this node leads the cell.
 func (n *Node) AwaitingVote() []raft.ServerID {
 	if term := n.proposer.route().term; term != nil {
 		return term.AwaitingVote()
@@ -92,7 +96,8 @@ func (n *Node) AwaitingVote() []raft.ServerID {
 	return nil
 }
 
-// HandOver gives leadership of the cell to the voter that could lead best, if this node has it. It takes no commands any more.
+// HandOver transfers the leadership of the cell to the best voter, if this node leads. The node
+// then takes no more commands.
 func (n *Node) HandOver() {
 	term := n.proposer.route().term
 	if term == nil {

@@ -26,8 +26,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Node is one member of a cell. It brings commands into the log and serves linearizable reads, as the cell leader or through it.
-// chubby.Node wires it; see there.
+// Node is one member of a cell. It appends commands to the log and serves linearizable reads, as
+// the cell leader or through the leader. chubby.Node creates it and connects it to the other parts.
 type Node struct {
 	*life.Group
 	opts      Config
@@ -39,7 +39,7 @@ type Node struct {
 	transport *transport.Transport
 	readLease *readlease.Voter
 
-	// What is applied here. All of it but marks is there once the cell is founded.
+	// The state that this node has applied. root and watches are nil until the cell is founded.
 	root    atomic.Pointer[state.State]
 	watches *watch.Hub
 	marks   audit.Marks
@@ -47,28 +47,28 @@ type Node struct {
 	raft        atomic.Pointer[raft.Raft] // nil until the cell is founded
 	proposer    *proposer
 	indexReader *indexReader
-	local       *localCache // nil = none
+	localCache  *localCache // nil without Config.CacheBytes
 	compactor   *compactor
 	detector    *detector
 	space       *diskSpace
-	reload      sync.Mutex                      // raft's reloadable configuration
-	term        atomic.Pointer[leadership.Term] // while this node leads the cell
-	termNode    *leadership.Node                // what its terms work with; set before the first of them
+	reloadMu    sync.Mutex                      // guards raft's reloadable configuration
+	term        atomic.Pointer[leadership.Term] // nil unless this node leads the cell
+	termNode    *leadership.Node                // the parts of this node that a term uses; set before the first term
 	freshness   freshness
-	ids         sessionIDs
-	slotKnown   atomic.Uint64 // slot + 1; 0 = not asked yet
-	leaving     leaving
-	crashes     *crashes
+	sessionIDs  sessionIDs
+	slotPlusOne atomic.Uint64 // the slot for session ids, plus 1; 0 = not known yet
+	leaving     leaveState
+	crashes     *crashState
 	pair        pairReadiness
 
-	leaderNews chan struct{} // cap 1: raft's state or leader may have changed
-	notify     chan bool     // raft.Config.NotifyCh
-	running    chan struct{} // closed when raft runs
-	raftEnded  chan struct{} // closed when raft has ended, or never ran and will not
+	leaderCheckDue chan struct{} // cap 1: raft's state or leader may have changed
+	raftNotify     chan bool     // raft.Config.NotifyCh
+	running        chan struct{} // closed when raft runs
+	raftEnded      chan struct{} // closed when raft has ended, or never ran and will not
 
 	mu struct {
 		sync.Mutex
-		changed chan struct{} // closed and replaced when root changes; nil = nobody waits
+		changed chan struct{} // closed when root changes; nil if nobody waits
 	}
 }
 
@@ -77,10 +77,10 @@ type Config struct {
 	leadership.Settings
 
 	ID          string
-	Trial       func() time.Duration // what is left of this node's trial; see package join
+	Trial       func() time.Duration // returns the remaining time of this node's trial; see package join
 	MaxLogBytes int64
 	CacheBytes  int64
-	Free        func() (int64, error) // bytes on the disk; nil: nothing to watch
+	Free        func() (int64, error) // returns the free bytes on the disk; nil without a disk
 
 	Life       *life.Group
 	Clock      clock.Clock
@@ -88,55 +88,66 @@ type Config struct {
 	RaftLogger hclog.Logger
 	Listener   Listener
 
-	Witness *witness.Voter // nil = this node has none
+	Witness *witness.Voter // nil if the node has no register
 
-	// Missing tells what may keep this node from having a cell leader, nil if nothing is known.
+	// Missing returns what may keep this node from having a cell leader, or nil if nothing is
+	// known.
 	Missing func() error
-	// LastLeader gives the leader that said that this node was removed, "" if none did.
+	// LastLeader returns the leader that said that this node was removed, or "" if none did.
 	LastLeader func() raft.ServerID
 	// Sessions reports whether this node's own client has sessions.
 	Sessions func() bool
-	// Happened is told what the state machine did, after the state is readable and before the results are given.
+	// Happened is called with the state machine's events, after the state is readable and before
+	// the commands get their results.
 	Happened func(events []state.Event)
-	// Jumped is told of a state that came without its events.
+	// Jumped is called with a state that came from a snapshot, without events.
 	Jumped func(root *state.State)
 }
 
-// New makes a member that has no cell yet. Connect comes before anything else.
+// New returns a member that has no cell yet. Call Connect before any other method.
 func New(c Config) *Node {
 	n := &Node{
-		Group: c.Life, opts: c, log: c.Logger, clock: c.Clock, level: c.Level, readLease: readlease.New(c.Clock),
-		leaderNews: make(chan struct{}, 1), notify: make(chan bool, 1), running: make(chan struct{}), raftEnded: make(chan struct{}),
+		Group:          c.Life,
+		opts:           c,
+		log:            c.Logger,
+		clock:          c.Clock,
+		level:          c.Level,
+		readLease:      readlease.New(c.Clock),
+		leaderCheckDue: make(chan struct{}, 1),
+		raftNotify:     make(chan bool, 1),
+		running:        make(chan struct{}),
+		raftEnded:      make(chan struct{}),
 	}
 	var origin [8]byte
 	rand.Read(origin[:])
-	n.freshness.current.Store(newPeriod())
+	n.freshness.current.Store(newUpToDatePeriod())
 	n.proposer = newProposer(n, binary.LittleEndian.Uint64(origin[:]))
 	n.indexReader = newIndexReader(n)
 	if c.CacheBytes > 0 {
-		n.local = newLocalCache(n, c.CacheBytes)
+		n.localCache = newLocalCache(n, c.CacheBytes)
 	}
 	n.compactor = newCompactor(n)
 	n.detector = newDetector(n)
-	n.crashes = newCrashes()
+	n.crashes = newCrashState()
 	return n
 }
 
-// Connect tells the member who it is, and gives it its disk and its way to the others, whom it answers from then on.
+// Connect gives the member its server id, its store and its transport. From then on it answers
+// other nodes.
 func (n *Node) Connect(server raft.ServerID, s *storage.Store, t *transport.Transport) {
 	n.server, n.store, n.transport = server, s, t
-	n.space = newDiskSpace(n) // it looks at the disk, where there is something by now
+	n.space = newDiskSpace(n) // measures the disk; the directory exists by now
 	n.Go(n.space.run)         // also while the node waits for its cell
 	t.Handle(wire.KindConfirm, func(_ context.Context, _ transport.PeerInfo, question []byte) ([]byte, error) {
-		return leadership.AnswerConfirm(n.raft.Load(), n.space.left(), question)
+		return leadership.AnswerConfirm(n.raft.Load(), n.space.roomLeft(), question)
 	})
 	t.Handle(wire.KindReadLease, func(_ context.Context, _ transport.PeerInfo, question []byte) ([]byte, error) {
-		return leadership.AnswerReadLease(n.raft.Load(), n.readLease, n.space.left(), question)
+		return leadership.AnswerReadLease(n.raft.Load(), n.readLease, n.space.roomLeft(), question)
 	})
 	t.Handle(wire.KindReadIndex, n.answerReadIndex)
 	t.Handle(wire.KindRecent, n.answerRecent)
 	for k, local := range wire.LocalKinds {
-		t.Handle(local, n.answerLocal(k))
+		t.Handle(local, n.localCacheHandler(k))
 	}
 	t.Handle(wire.KindCached, n.answerCached)
 	t.Handle(wire.KindForward, n.answerForward)
@@ -145,17 +156,17 @@ func (n *Node) Connect(server raft.ServerID, s *storage.Store, t *transport.Tran
 	t.Handle(wire.KindMarks, n.answerMarks)
 	t.Handle(wire.KindFarewell, n.answerFarewell)
 	n.connectWitness()
-	t.Handle(wire.KindMember, n.answerMember(wire.KindMember))
-	t.Handle(wire.KindManaged, n.answerMember(wire.KindManaged))
+	t.Handle(wire.KindMember, n.memberCallHandler(wire.KindMember))
+	t.Handle(wire.KindManaged, n.memberCallHandler(wire.KindManaged))
 	t.Handle(wire.KindAsk, n.answerAsk)
 	t.Handle(wire.KindSetBack, n.answerSetBack)
 }
 
-// ReadLease is this node's. The transport keeps votes back by it.
+// ReadLease returns this node's read lease. The transport delays votes until the lease has ended.
 func (n *Node) ReadLease() *readlease.Voter { return n.readLease }
 
-// Gone is told of a server whose control stream to this node broke. It never blocks.
-func (n *Node) Gone(id raft.ServerID) { n.detector.gone(id) }
+// Gone is called when a server's control stream to this node broke. It never blocks.
+func (n *Node) Gone(id raft.ServerID) { n.detector.reportBrokenStream(id) }
 
 // Begin gives the member the state that it starts with.
 func (n *Node) Begin(first *state.State) {
@@ -169,23 +180,24 @@ func (n *Node) Run(fsm raft.FSM) error {
 	var err error
 	var changed atomic.Bool
 	if n.store.Term() > 0 {
-		n.readLease.Promise(readlease.Time(readlease.Max), 0, 0) // again what it may have promised before it was started
+		// Renew any promise that the node may have made before its restart.
+		n.readLease.Promise(readlease.Time(readlease.Max), 0, 0)
 	}
 	if storeErr := n.store.Run(func() {
 		log := raftLog{
-			LogStore:    n.store.Logs(),
-			covered:     n.store.Covered,
-			owed:        n.owed,
-			changed:     &changed,
-			executed:    n.executed,
-			overwritten: n.Overwritten,
+			LogStore:        n.store.Logs(),
+			snapshotEnd:     n.store.Covered,
+			retained:        n.entriesToRetain,
+			sawMemberChange: &changed,
+			lastExecuted:    n.lastExecutedIndex,
+			onOverwrite:     n.Overwritten,
 		}
 		r, err = raft.NewRaft(n.raftConfig(), fsm, log, n.store.Stable(), n.store.Snapshots(), n.transport)
 	}); storeErr != nil {
 		err = storeErr
 	}
 	if r != nil {
-		n.raft.Store(r) // from here on EndRaft ends it
+		n.raft.Store(r) // from now on EndRaft shuts raft down
 	}
 	if fault := n.Err(); fault != nil {
 		return fault // raft does not say why a snapshot could not be restored
@@ -195,9 +207,11 @@ func (n *Node) Run(fsm raft.FSM) error {
 	}
 	n.termNode = n.newTermNode(r)
 	if len(n.Servers().Servers) == 1 && !changed.Load() && !n.snapshotHasChange() {
-		n.readLease.Release(0, 0) // there was never anybody else, who might read under its last term
+		// No other member ever existed that could read under a lease of this node's last term.
+		n.readLease.Release(0, 0)
 	}
-	// A follower hears of a leader by observation; this node's own terms come by NotifyCh, on which raft blocks.
+	// An observer reports changes of the leader. NotifyCh reports this node's own terms, and raft
+	// blocks until it is read.
 	observations := make(chan raft.Observation, 1)
 	r.RegisterObserver(raft.NewObserver(observations, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
@@ -212,7 +226,7 @@ func (n *Node) Run(fsm raft.FSM) error {
 	n.Go(func() {
 		for {
 			select {
-			case <-n.notify:
+			case <-n.raftNotify:
 			case <-observations:
 			case <-n.Life().Done():
 				return
@@ -220,9 +234,9 @@ func (n *Node) Run(fsm raft.FSM) error {
 			n.LookForLeader()
 		}
 	})
-	n.Go(n.track)
+	n.Go(n.trackLeader)
 	n.Go(n.indexReader.run)
-	n.Go(n.refresh)
+	n.Go(n.runAgeRefresher)
 	n.Go(n.compactor.run)
 	n.Go(n.detector.run)
 	n.Go(n.sendHeartbeats)
@@ -230,7 +244,7 @@ func (n *Node) Run(fsm raft.FSM) error {
 		n.Go(n.watchWitness)
 	}
 	n.Go(func() { n.watches.Run(n.Life()) })
-	for range proposers {
+	for range proposerWorkers {
 		n.GoRaft(n.proposer.run)
 	}
 	return nil
@@ -259,27 +273,28 @@ func (n *Node) newTermNode(r *raft.Raft) *leadership.Node {
 
 		AwaitFuture: n.awaitFuture,
 		Root:        n.root.Load,
-		At:          n.at,
-		Led:         n.confirmedAsLeader,
-		Room:        n.space.left,
+		At:          n.awaitIndex,
+		Led:         n.recordQuorumCheck,
+		Room:        n.space.roomLeft,
 		Refused:     func() { n.space.refused.Store(true) },
-		Stalled:     n.stalled,
-		Leaves:      n.leaves,
+		Stalled:     n.isDiskStalled,
+		Leaves:      n.isLeaving,
 		Trial:       n.opts.Trial,
-		FindHeir:    n.findHeir,
+		FindHeir:    n.findSuccessor,
 		Witness:     n.opts.Witness,
 	}
 }
 
-// LookForLeader has the member look who leads the cell.
+// LookForLeader makes the member check who leads the cell.
 func (n *Node) LookForLeader() {
-	life.Wake(n.leaderNews)
+	life.Wake(n.leaderCheckDue)
 }
 
-// StopProposals makes the node take no more commands. What is in flight is still answered.
+// StopProposals makes the node take no more commands. Commands in flight are still answered.
 func (n *Node) StopProposals() { n.proposer.close() }
 
-// EndRaft shuts raft down. It calls meanwhile, which must end whatever raft may be waiting for.
+// EndRaft shuts raft down. During the shutdown it calls meanwhile, which must end whatever raft may
+// be waiting for.
 func (n *Node) EndRaft(meanwhile func()) {
 	var shut raft.Future
 	if r := n.raft.Load(); r != nil {
@@ -294,19 +309,20 @@ func (n *Node) EndRaft(meanwhile func()) {
 	close(n.raftEnded)
 }
 
-// Raft is nil until the cell is founded.
+// Raft returns this node's raft, or nil until the cell is founded.
 func (n *Node) Raft() *raft.Raft { return n.raft.Load() }
 
-// Running is closed when raft runs.
+// Running returns a channel that is closed when raft runs.
 func (n *Node) Running() <-chan struct{} { return n.running }
 
-// Root is the state that is applied here.
+// Root returns the state that this node has applied.
 func (n *Node) Root() *state.State { return n.root.Load() }
 
-// Calls counts the calls that are on their way through this node.
+// Calls returns the counter of the calls that are in flight on this node.
 func (n *Node) Calls() *pace.Calls { return &n.proposer.calls }
 
-// Leader names who leads the cell as far as this node knows, "" if nobody does. changed is closed when that may be another.
+// Leader returns the cell leader as far as this node knows, or "". changed is closed when the
+// leader may have changed.
 func (n *Node) Leader() (id raft.ServerID, changed <-chan struct{}) {
 	r := n.proposer.route()
 	if r.term != nil {
@@ -315,7 +331,7 @@ func (n *Node) Leader() (id raft.ServerID, changed <-chan struct{}) {
 	return r.server, r.changed
 }
 
-// Serve does what a call about members asks for, if this node leads the cell. It reports false if not.
+// Serve executes a membership call if this node leads the cell. If it does not, leads is false.
 func (n *Node) Serve(ctx context.Context, q *wire.MemberCall) (a *wire.MemberAnswer, leads bool, err error) {
 	term := n.proposer.route().term
 	if term == nil {
@@ -325,8 +341,9 @@ func (n *Node) Serve(ctx context.Context, q *wire.MemberCall) (a *wire.MemberAns
 	return a, true, err
 }
 
-// LeaderContact says whether this node is in contact with the cell leader, as far as it knows, and has come so far that it can answer its
-// clients. One that is behind, because its disk is slow or it was away for long, cannot, and they have others to ask.
+// LeaderContact says whether this node is in contact with the cell leader, and has caught up enough
+// to answer its clients. A node that lags, because its disk is slow or it was away for long, cannot
+// answer. Its clients should ask another member.
 func (n *Node) LeaderContact() wire.Contact {
 	leader, _ := n.Leader()
 	age, err := n.Age()
@@ -334,5 +351,6 @@ func (n *Node) LeaderContact() wire.Contact {
 	return wire.Contact{InContact: leader != "" && (current || leader == n.server), Leader: string(leader)}
 }
 
-// Rename gives the member another server id: the node has another incarnation. Only before Run.
+// Rename changes the member's server id, because the node has a new incarnation. It may be called
+// only before Run.
 func (n *Node) Rename(server raft.ServerID) { n.server = server }

@@ -12,10 +12,11 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// run is one of the goroutines that bring batches into the log.
+// run is the loop of one worker goroutine. It takes batches, and appends them to the log or
+// forwards them to the leader.
 func (p *proposer) run() {
 	for {
-		b, r, ok := p.take()
+		b, r, ok := p.takeBatch()
 		if !ok {
 			return
 		}
@@ -26,23 +27,24 @@ func (p *proposer) run() {
 			continue
 		}
 		start := time.Now()
-		p.apply(b, r.term)
+		p.applyBatch(b, r.term)
 		p.mu.Lock()
-		p.leave(b)
-		p.mu.applying--
-		p.mu.flying -= b.taken
-		p.gather(b, time.Since(start))
+		p.uncountBatch(b)
+		p.mu.entriesPending--
+		p.mu.commandsInFlight -= b.taken
+		p.lingerForCallers(b, time.Since(start))
 		p.mu.Unlock()
 	}
 }
 
-// apply brings what the term admits of a batch into the log.
-func (p *proposer) apply(b *batch, term *leadership.Term) {
+// applyBatch has the term check each command of a batch, and appends the admitted commands to the
+// log as one entry.
+func (p *proposer) applyBatch(b *batch, term *leadership.Term) {
 	start := time.Now()
 	b.entry = term.Enter()
 	var aside []*proposal
-	kept := b.props[:0]
-	for _, x := range b.props {
+	kept := b.proposals[:0]
+	for _, x := range b.proposals {
 		var wait bool
 		var refused wire.Outcome
 		x.admission, wait, refused = b.entry.Admit(x.raw, x.urgent, x.admission)
@@ -55,47 +57,48 @@ func (p *proposer) apply(b *batch, term *leadership.Term) {
 			kept = append(kept, x)
 		}
 	}
-	b.props = kept
+	b.proposals = kept
 	if len(aside) > 0 {
 		p.setAside(b, aside, term)
 	}
-	if len(b.props) == 0 {
+	if len(b.proposals) == 0 {
 		b.entry.Decided()
 		return
 	}
-	s := p.offer(b, term.Number())
+	s := p.submitEntry(b, term.Number())
 	if s != wire.Unknown {
 		b.entry.Decided()
 	}
 	if s == wire.Applied {
-		p.node.opts.Listener.Wrote(len(b.props), time.Since(start))
+		p.node.opts.Listener.Wrote(len(b.proposals), time.Since(start))
 	} else {
 		p.mu.Lock()
-		p.leave(b)
+		p.uncountBatch(b)
 		p.mu.Unlock()
-		for _, x := range b.props {
+		for _, x := range b.proposals {
 			x.complete(s, nil)
 		}
 	}
 }
 
-// offer offers raft one entry that a term admitted, and waits for what becomes of it. With wire.Applied deliver has given the results; the
-// future only tells that there will be none.
-func (p *proposer) offer(b *batch, term uint64) wire.Outcome {
-	entry := make([]byte, 0, int(b.bytes)+3*len(b.props)+32)
+// submitEntry gives raft one entry that a term has admitted, and waits for the outcome. If the
+// outcome is wire.Applied, deliverResults has completed the proposals. raft's future is used only
+// to learn that there will be no results.
+func (p *proposer) submitEntry(b *batch, term uint64) wire.Outcome {
+	entry := make([]byte, 0, int(b.bytes)+3*len(b.proposals)+32)
 	p.mu.Lock()
-	p.mu.last++
-	number := p.mu.last
+	p.mu.lastEntryNumber++
+	number := p.mu.lastEntryNumber
 	p.mu.entries[number] = b
 	p.mu.Unlock()
-	entry = command.AppendEntryHeader(entry, p.origin, number, len(b.props))
-	for _, x := range b.props {
+	entry = command.AppendEntryHeader(entry, p.origin, number, len(b.proposals))
+	for _, x := range b.proposals {
 		entry = command.AppendEntryCommand(entry, x.raw)
 	}
 
 	err := errFormerTerm
 	if r := p.node.raft.Load(); r.CurrentTerm() == term { // else raft would step down; see raftLog
-		err = p.node.awaitFuture(r.ApplyLog(admittedIn(term, entry), 0))
+		err = p.node.awaitFuture(r.ApplyLog(markWithTerm(term, entry), 0))
 	}
 
 	p.mu.Lock()
@@ -105,38 +108,39 @@ func (p *proposer) offer(b *batch, term uint64) wire.Outcome {
 	switch {
 	case !open:
 		return wire.Applied
-	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress), errors.Is(err, raft.ErrEnqueueTimeout),
-		errors.Is(err, errFormerTerm):
-		return wire.Refused // so it was said before the entry was in the log
+	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress),
+		errors.Is(err, raft.ErrEnqueueTimeout), errors.Is(err, errFormerTerm):
+		return wire.Refused // raft returns these errors before the entry is in the log
 	}
 	return wire.Unknown
 }
 
-// deliver gives the results of an entry to those who wait for them. The fsm calls it after the state that they describe
-// is readable. An entry that nobody waits for any more, or one of another process, is not ours to answer.
-func (p *proposer) deliver(number uint64, results []command.Result) {
+// deliverResults completes the proposals of an applied entry. The caller has made the new state
+// readable before. If nobody waits for the entry any more, nothing happens.
+func (p *proposer) deliverResults(number uint64, results []command.Result) {
 	p.mu.Lock()
 	b := p.mu.entries[number]
 	delete(p.mu.entries, number)
 	if b != nil {
-		b.behind = p.queued(p.mu.route)
-		p.leave(b)
+		b.queuedBehind = p.sendableCount(p.mu.route)
+		p.uncountBatch(b)
 	}
 	p.mu.Unlock()
 	if b == nil {
 		return
 	}
-	for i, x := range b.props {
+	for i, x := range b.proposals {
 		x.complete(wire.Applied, &results[i])
 	}
 }
 
-// This node's terms reach the log through the proposer. leadership.Log explains the methods that follow.
+// This node's terms reach the log through the proposer. leadership.Log explains the methods that
+// follow.
 var _ leadership.Log = (*proposer)(nil)
 
 func (p *proposer) Offer(term uint64, c *command.Command) bool {
 	x := &proposal{raw: command.Append(nil, c), wake: make(chan struct{}, 1)}
-	return p.offer(&batch{props: []*proposal{x}}, term) == wire.Applied
+	return p.submitEntry(&batch{proposals: []*proposal{x}}, term) == wire.Applied
 }
 
 func (p *proposer) Decide(ctx context.Context, c *command.Command) bool {
@@ -154,7 +158,7 @@ func (p *proposer) Resume(ready []leadership.Admission) {
 		}
 	}
 	admissions := p.takeAdmissions()
-	p.work.Signal()
+	p.workAvailable.Signal()
 	p.mu.Unlock()
 	for _, t := range admissions {
 		t.End()
@@ -164,13 +168,13 @@ func (p *proposer) Resume(ready []leadership.Admission) {
 func (p *proposer) Wake() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.work.Broadcast()
+	p.workAvailable.Broadcast()
 }
 
 func (p *proposer) Pause(on bool) {
 	p.mu.Lock()
 	p.mu.paused = on
-	p.work.Broadcast()
+	p.workAvailable.Broadcast()
 	p.mu.Unlock()
 	p.node.setLeaderTimeouts(!on && p.node.Leads())
 }
@@ -184,5 +188,5 @@ func (p *proposer) isPaused() bool {
 func (p *proposer) Idle() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.mu.applying == 0
+	return p.mu.entriesPending == 0
 }

@@ -14,28 +14,31 @@ import (
 	"github.com/chubbygo/chubby/internal/state/level"
 )
 
-// The way of a write through this file:
+// The way of a write:
 //
-//	Node.Propose     the caller's goroutine: one attempt after the other until the state machine has answered
-//	  proposer.enqueue   into the queue of this node, bounded (queue.go)
-//	    proposer.run       one of a few goroutines that take what has gathered (batch.go), and bring it into the log
-//	      proposer.apply     on the cell leader: what its term admits becomes one raft entry (offer.go)
-//	        Node.Applied       has what came of them, and gives the results to proposer.deliver
-//	      proposer.forward   elsewhere: one frame to the cell leader, which enqueues them at its own proposer (forward.go)
+//	Node.Propose                 the caller's goroutine: retries until the state machine answers
+//	  proposer.enqueue           puts the command into this node's bounded queue (queue.go)
+//	    proposer.run             a worker goroutine takes a batch from the queue (batch.go)
+//	      proposer.applyBatch    on the cell leader: appends it as one raft entry (offer.go)
+//	        Node.Applied         gives the results to proposer.deliverResults
+//	      proposer.forwardBatch  on a follower: sends it to the cell leader's queue (forward.go)
 //
-// What is final: only a result from the state machine. Every attempt carries the same bytes, hence the same (session,
-// sequence), so a second copy of a command that was executed gets the first copy's answer.
+// Only a result from the state machine is final. Every attempt carries the same bytes, and so the
+// same (session, sequence). A second copy of an executed command gets the first copy's answer.
 
-// Propose brings one encoded command into the log and returns the state machine's answer. Its errors follow the rule
-// of three outcomes: without ErrUncertain in the chain, the command has not been and will not be executed.
+// Propose appends one encoded command to the log and returns the state machine's answer. If the
+// error does not match ErrUncertain, the command has not been executed and never will be.
 //
 // lost, if not nil, is closed when the session that sends the command is gone.
-func (n *Node) Propose(ctx context.Context, raw []byte, urgent bool, lost <-chan struct{}) (result command.Result, err error) {
+func (n *Node) Propose(
+	ctx context.Context, raw []byte, urgent bool, lost <-chan struct{},
+) (result command.Result, err error) {
 	if err := rule.Ended(ctx); err != nil {
 		return command.Result{}, err
 	}
 	if len(raw) > command.Max {
-		return command.Result{}, fmt.Errorf("%w: a command of %d bytes, at most %d", fault.ErrTooLarge, len(raw), command.Max)
+		return command.Result{}, fmt.Errorf("%w: a command of %d bytes, at most %d",
+			fault.ErrTooLarge, len(raw), command.Max)
 	}
 	if err := n.checkLevel(ctx, raw); err != nil {
 		return command.Result{}, err
@@ -49,40 +52,40 @@ func (n *Node) Propose(ctx context.Context, raw []byte, urgent bool, lost <-chan
 		return command.Result{}, err
 	}
 	alone := false
-	tries := attempts{pause: pace.Retries(), began: time.Now()}
+	tries := retryState{pause: pace.Retries(), began: time.Now()}
 	for {
-		p := n.proposer.proposal(raw, urgent, alone)
+		p := n.proposer.newProposal(raw, urgent, alone)
 		changed, err := n.proposer.enqueue(p)
 		if err != nil {
 			if !errors.Is(err, fault.ErrOverloaded) || offered == 0 {
 				return fail(err)
 			}
 		} else {
-			inTime := lost
+			sessionLost := lost
 		waiting:
 			select {
 			case <-p.wake:
 			case <-ctx.Done():
-				if n.proposer.withdraw(p) {
+				if n.proposer.withdrawProposal(p) {
 					return fail(n.ExplainSince(tries.began, ctx.Err()))
 				}
 				offered++
 				return fail(n.ExplainSince(tries.began, ctx.Err()))
-			case <-inTime:
-				if n.proposer.withdraw(p) {
+			case <-sessionLost:
+				if n.proposer.withdrawProposal(p) {
 					return fail(n.LostCause())
 				}
-				inTime = nil // this attempt's outcome can still make certain what became of the command
+				sessionLost = nil // keep waiting: this attempt can still give a certain outcome
 				goto waiting
 			case <-n.Halted():
-				if !n.proposer.withdraw(p) {
+				if !n.proposer.withdrawProposal(p) {
 					offered++
 				}
 				return fail(n.StopCause())
 			}
 			var status wire.Outcome
-			status, alone, result = p.status, p.alone, p.result
-			n.proposer.free(p)
+			status, alone, result = p.status, p.sendAlone, p.result
+			n.proposer.recycleProposal(p)
 			switch status {
 			case wire.Applied:
 				if result.Code == command.SessionExpired && offered > 0 {
@@ -102,22 +105,22 @@ func (n *Node) Propose(ctx context.Context, raw []byte, urgent bool, lost <-chan
 				}
 			}
 		}
-		if err := n.again(ctx, &tries, changed, lost); err != nil {
+		if err := n.awaitRetry(ctx, &tries, changed, lost); err != nil {
 			return fail(err)
 		}
 	}
 }
 
-// attempts are those of one call.
-type attempts struct {
+// retryState is the backoff and the start time of one call that is retried.
+type retryState struct {
 	pause pace.Pause
 	began time.Time
 }
 
-// again waits before another attempt, because the leader is changing, or busy: a moment, unless news of it comes first. An error
-// says why there is to be no other attempt.
-func (n *Node) again(ctx context.Context, tries *attempts, changed, lost <-chan struct{}) error {
-	if ctx.Err() != nil { // whatever else there is: the caller is to hear what the call was waiting for
+// awaitRetry waits before another attempt, because the leader is changing or busy. It returns when
+// the backoff has passed or the route has changed. After an error the caller must not try again.
+func (n *Node) awaitRetry(ctx context.Context, tries *retryState, changed, lost <-chan struct{}) error {
+	if ctx.Err() != nil { // checked first, so that the error says what the call waited for
 		return n.ExplainSince(tries.began, ctx.Err())
 	}
 	select {
@@ -134,7 +137,8 @@ func (n *Node) again(ctx context.Context, tries *attempts, changed, lost <-chan 
 	}
 }
 
-// ProposeCounted is Propose for calls that are not counted in Calls yet: commands of dialled clients, and of this node itself.
+// ProposeCounted is Propose for a call that Calls does not count yet, such as a command of a
+// dialled client or of the member itself.
 func (n *Node) ProposeCounted(ctx context.Context, raw []byte, urgent bool) (command.Result, error) {
 	if urgent {
 		return n.Propose(ctx, raw, urgent, nil)
@@ -150,38 +154,42 @@ func (n *Node) ProposeCounted(ctx context.Context, raw []byte, urgent bool) (com
 	return r, err
 }
 
-// ExplainSince is Explain for a call that started at began. It adds nothing if a majority has answered since then, and lately.
+// ExplainSince is Explain for a call that started at began. It adds nothing if a majority has
+// answered recently and during the call, or if the call was too short for an answer.
 func (n *Node) ExplainSince(began time.Time, err error) error {
 	waited, heartbeat := time.Since(began), n.opts.HeartbeatTimeout
 	age, unknown := n.Age()
 	if unknown != nil {
 		return n.Explain(err)
 	}
-	if age < min(waited, 2*heartbeat) { // there was a majority meanwhile
+	if age < min(waited, 2*heartbeat) { // a majority has answered during the call
 		return err
 	}
-	// What a call needs: to the leader, to a majority, and back, each as long as the last question to the leader was on its way.
-	needs := max(3*time.Duration(n.freshness.took.Load()), heartbeat/4)
+	// A call must travel to the leader, to a majority, and back. Each of the three is estimated by
+	// the last round trip to the leader.
+	needs := max(3*time.Duration(n.freshness.roundTrip.Load()), heartbeat/4)
 	if r := n.proposer.route(); waited < needs && age < 3*heartbeat+needs && (r.term != nil || r.server != "") {
 		return err
 	}
 	return n.Explain(err)
 }
 
-// Explain adds to a context's error what the call was waiting for, and who is missing.
+// Explain adds to a context's error what the call was waiting for, and which members are missing.
 func (n *Node) Explain(err error) error {
 	lacks := fault.ErrNoLeader
 	if r := n.proposer.route(); r.term != nil || r.server != "" {
 		lacks = fault.ErrNoQuorum
 	}
-	if why := n.why(); why != "" {
+	if why := n.describeMissing(); why != "" {
 		return fmt.Errorf("%w: %w: %s", lacks, err, why)
 	}
 	return fmt.Errorf("%w: %w", lacks, err)
 }
 
-// why says what this node is known to lack. It is text alone: what a peer answered to another question says nothing about this call.
-func (n *Node) why() string {
+// describeMissing says what keeps this node from having a leader, or "" if nothing is known. It
+// returns text and no error, because a peer's answer to another request must not match as the error
+// of this call.
+func (n *Node) describeMissing() string {
 	if n.opts.Missing != nil {
 		if err := n.opts.Missing(); err != nil {
 			return err.Error()
@@ -190,14 +198,14 @@ func (n *Node) why() string {
 	return ""
 }
 
-// checkLevel refuses commands that not every member knows.
+// checkLevel refuses a command that needs a higher feature level than the cell has.
 func (n *Node) checkLevel(ctx context.Context, raw []byte) error {
-	has := uint32(1) // as long as nothing is known
+	has := uint32(1) // the lowest level, while the node has no state
 	if root := n.root.Load(); root != nil {
 		has = root.Level()
 	}
 	if need := command.NeedsOf(raw, has); need > has {
-		root, err := n.Read(ctx) // for this node may not have caught up since it started
+		root, err := n.Read(ctx) // this node may not have caught up since its start
 		if err != nil {
 			return err
 		}

@@ -18,8 +18,9 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Goal: fault.ErrOverloaded means that nothing was done. Method: a command is executed and its answer gets lost, and the queue is
-// full when it is tried again; the call must wait for room and then get the first answer.
+// Goal: fault.ErrOverloaded means that nothing was done. Method: a command is executed and its
+// answer gets lost, and the queue is full when it is tried again; the call must wait for room and
+// then get the first answer.
 func TestOverloadIsCertain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := found(t, Config{Settings: leadership.Settings{Limits: rule.Limits{PendingCommands: 8}}}, "n0")[0]
@@ -36,7 +37,7 @@ func TestOverloadIsCertain(t *testing.T) {
 		p.mu.Lock()
 		first := p.mu.normal[0]
 		p.mu.Unlock()
-		if !p.withdraw(first) {
+		if !p.withdrawProposal(first) {
 			t.Fatal("the command has left by itself")
 		}
 		p.Pause(false)
@@ -62,7 +63,7 @@ func TestOverloadIsCertain(t *testing.T) {
 		default:
 		}
 		for _, x := range others {
-			p.withdraw(x)
+			p.withdrawProposal(x)
 		}
 		p.Pause(false)
 		if err := <-outcome; err != nil {
@@ -74,8 +75,8 @@ func TestOverloadIsCertain(t *testing.T) {
 	})
 }
 
-// While the log is full and a snapshot is on its way, writes wait, and what frees something does not: locks are given back, and
-// those of the dead go on to others.
+// While the log is full and a snapshot is on its way, writes wait, and what frees something does
+// not: locks are given back, and those of the dead go on to others.
 func TestFullLogTakesUnlocks(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		holder, writer := newCaller(t, n), newCaller(t, n)
@@ -111,7 +112,8 @@ func TestFullLogTakesUnlocks(t *testing.T) {
 	})
 }
 
-// Another node may forward what callers ask for, but not decide in the leader's place. What it sends beside that is done.
+// Another node may forward what callers ask for, but not decide in the leader's place. What it
+// sends beside that is done.
 func TestForwardedDecisionsAreRefused(t *testing.T) {
 	inThree(t, func(t *testing.T, _ []*Node, lead *Node) {
 		id := openSilent(t, lead)
@@ -137,8 +139,8 @@ func TestForwardedDecisionsAreRefused(t *testing.T) {
 	})
 }
 
-// What does not fit into the answer to a frame of forwarded commands is unknown to who forwarded it, who asks again, and the
-// others are answered.
+// What does not fit into the answer to a frame of forwarded commands is unknown to who forwarded
+// it, who asks again, and the others are answered.
 func TestForwardLargeAnswers(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		read := command.Command{Kind: command.KindTxn}
@@ -171,8 +173,8 @@ func TestForwardLargeAnswers(t *testing.T) {
 	})
 }
 
-// Who left while commands were on their way, a caller or another member, has places that their answers still come to. Nobody
-// else may get those answers.
+// Who left while commands were on their way, a caller or another member, has places that their
+// answers still come to. Nobody else may get those answers.
 func TestAnswersOfThoseWhoLeft(t *testing.T) {
 	raw := command.Append(nil, &command.Command{Kind: command.KindAssignSlot, Node: "n0.x"})
 	for name, ask := range map[string]func(context.Context, *Node) (command.Result, error){
@@ -207,7 +209,7 @@ func answersOfThoseWhoLeft(t *testing.T, n *Node, ask func(context.Context, *Nod
 	synctest.Wait()
 	taken := &batch{}
 	p.mu.Lock()
-	p.fill(taken, &p.mu.normal)
+	p.fillBatch(taken, &p.mu.normal)
 	p.mu.Unlock()
 	leave()
 	for range many {
@@ -226,7 +228,7 @@ func answersOfThoseWhoLeft(t *testing.T, n *Node, ask func(context.Context, *Nod
 		}()
 	}
 	synctest.Wait()
-	for _, x := range taken.props {
+	for _, x := range taken.proposals {
 		x.complete(wire.Applied, &command.Result{Code: command.NotFound})
 	}
 	p.Pause(false)

@@ -16,80 +16,81 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-const proposers = 16 // goroutines; on a follower at most so many frames are on their way to the leader
+const proposerWorkers = 16 // worker goroutines of a proposer, each with one batch in flight
 
 // proposal is one attempt to get one command into the log.
 type proposal struct {
 	raw    []byte
-	urgent bool // unlocks, closes, cancels: they free what others wait for, so overload does not stop them
+	urgent bool // an unlock, close or cancel; overload does not refuse these, since they free something
 
-	status wire.Outcome   // set before wake or group is told
-	result command.Result // with wire.Applied
-	wake   chan struct{}  // cap 1; receives once, unless group is set
-	group  *group         // the frame it came with, on a node that forwards for others
-	alone  bool           // the leader gave it back because it has to wait: it does so in a frame of its own
+	status    wire.Outcome    // the outcome; set before wake or frame is signalled
+	result    command.Result  // valid if status is wire.Applied
+	wake      chan struct{}   // cap 1: signalled once at completion, unless frame is set
+	frame     *forwardedFrame // the frame in which another node forwarded the command, or nil
+	sendAlone bool            // the leader refused the command as blocked, so it is sent in a frame of its own
 
-	admission leadership.Admission // set when a term has looked at it
-	cacheWait bool                 // it waits for clients to drop what it changes; needs proposer.mu
+	admission leadership.Admission // set when a term has checked the command
+	cacheWait bool                 // the command waits for clients to drop cached entries; guarded by proposer.mu
 }
 
+// complete stores the outcome of a proposal, and signals its caller or its frame.
 func (p *proposal) complete(s wire.Outcome, r *command.Result) {
 	p.status = s
 	if r != nil {
 		p.result = *r
 	}
-	g := p.group
+	g := p.frame
 	if g == nil {
 		p.wake <- struct{}{}
 		return
 	}
-	left := int(g.left.Add(-1)) // after the last p is used again
+	left := int(g.undecided.Add(-1)) // after the frame's last completion, p may be reused
 	if left == g.size-1 {
-		close(g.first)
+		close(g.firstDone)
 	}
 	if left == 0 {
 		close(g.done)
 	}
 }
 
-// group is the commands of one forwarded frame.
-type group struct {
-	size  int
-	left  atomic.Int64
-	first chan struct{} // closed by the first proposal that completes
-	done  chan struct{} // by the last
+// forwardedFrame tracks the completion of the commands that another node has forwarded together.
+type forwardedFrame struct {
+	size      int
+	undecided atomic.Int64
+	firstDone chan struct{} // closed when the first of the frame's proposals is complete
+	done      chan struct{} // closed when all of the frame's proposals are complete
 }
 
-// proposer gathers the commands of this node and brings them into the log, through raft where this node leads the cell,
-// else through the leader. Its goroutines belong to the Node.
+// proposer batches the commands of this node. If this node leads the cell, it appends them to the
+// log through raft. Otherwise it forwards them to the leader. The Node owns its goroutines.
 type proposer struct {
 	node   *Node
-	origin uint64 // random: which process an entry came from
+	origin uint64 // a random number that marks this process's log entries
 
 	mu struct {
 		sync.Mutex
-		urgent, normal []*proposal
-		cacheWait      map[leadership.Admission]*proposal // waiting for caches to drop what they change
-		route          route
-		commands       int   // queued, set aside and in flight
-		bytes          int64 // of them
-		entries        map[uint64]*batch
-		last           uint64 // number of the newest entry
-		applying       int    // entries in flight
-		flying         int    // commands in them
-		frames         int    // on their way to the leader
-		urgentFrames   int    // the same, of what is urgent
-		expected       int    // commands worth waiting for in the queue; 0 = none
-		gathering      uint64 // counts the waits, so that a late timer does not end another's
-		roused         bool   // one of the goroutines is about to look at the queue
-		logFull        bool   // the log is over its limit: proposals wait for the snapshot
-		paused         bool   // leadership is being handed over: proposals wait for the outcome
-		closed         bool
+		urgent, normal   []*proposal
+		cacheWait        map[leadership.Admission]*proposal // commands that wait for clients to drop cached entries
+		route            route
+		commands         int   // number of commands that are queued, wait for caches, or are in flight
+		bytes            int64 // size of all commands that are queued, wait for caches, or are in flight
+		entries          map[uint64]*batch
+		lastEntryNumber  uint64 // number of the newest entry
+		entriesPending   int    // number of entries in flight
+		commandsInFlight int    // number of commands in the entries in flight
+		frames           int    // frames of the normal queue that are in flight to the leader
+		urgentFrames     int    // frames of the urgent queue that are in flight to the leader
+		lingerTarget     int    // the next entry waits until so many commands are queued; 0 = no wait
+		lingerNumber     uint64 // numbers the lingers, so that a late timer does not end a newer one
+		workerAwake      bool   // a worker is awake and about to check the queue
+		logFull          bool   // the log is over its limit: proposals wait for the snapshot
+		paused           bool   // leadership is being handed over: proposals wait for the outcome
+		closed           bool
 	}
-	work  *sync.Cond // on mu: queue, route, logFull or closed changed
-	spare sync.Pool  // of *proposal
-	lists sync.Pool  // of *[]proposal: those of frames that were answered
-	calls pace.Calls
+	workAvailable *sync.Cond // wakes the workers when the queue, the route, logFull or closed has changed
+	proposalPool  sync.Pool  // unused *proposal values
+	framePool     sync.Pool  // unused *[]proposal values, for forwarded frames
+	calls         pace.Calls
 }
 
 func newProposer(n *Node, origin uint64) *proposer {
@@ -97,30 +98,33 @@ func newProposer(n *Node, origin uint64) *proposer {
 	p.mu.entries = make(map[uint64]*batch)
 	p.mu.cacheWait = make(map[leadership.Admission]*proposal)
 	p.mu.route = route{ctx: n.Life(), changed: make(chan struct{})}
-	p.work = sync.NewCond(&p.mu)
+	p.workAvailable = sync.NewCond(&p.mu)
 	return p
 }
 
-// proposal gives one whose caller waits on wake.
-func (p *proposer) proposal(raw []byte, urgent, alone bool) *proposal {
-	x, _ := p.spare.Get().(*proposal)
+// newProposal returns a proposal whose caller waits on its wake channel.
+func (p *proposer) newProposal(raw []byte, urgent, alone bool) *proposal {
+	x, _ := p.proposalPool.Get().(*proposal)
 	if x == nil {
 		x = &proposal{wake: make(chan struct{}, 1)}
 	}
-	x.raw, x.urgent, x.alone = raw, urgent, alone
+	x.raw, x.urgent, x.sendAlone = raw, urgent, alone
 	return x
 }
 
-// free lets another call have a proposal whose caller was woken: nobody else knows it any more. One whose caller has left
-// before is not used again, since the queue, an entry or a frame may have it.
-func (p *proposer) free(x *proposal) {
+// recycleProposal lets another call reuse a completed proposal, to which nothing else refers. If
+// the caller gave up before the completion, the proposal must not be recycled, because the queue,
+// an entry or a frame may still have it.
+func (p *proposer) recycleProposal(x *proposal) {
 	*x = proposal{wake: x.wake}
-	p.spare.Put(x)
+	p.proposalPool.Put(x)
 }
 
-var errPending = fmt.Errorf("%w: too much is in flight on this node; wait, or raise Limits.PendingCommands or PendingBytes", fault.ErrOverloaded)
+var errQueueFull = fmt.Errorf("%w: too much is in flight on this node; "+
+	"wait, or raise Limits.PendingCommands or PendingBytes", fault.ErrOverloaded)
 
-// enqueue puts one proposal into the queue. The channel is closed when the route that it met has changed.
+// enqueue puts one proposal into the queue. The returned channel is closed when the present route
+// changes.
 func (p *proposer) enqueue(x *proposal) (routeChanged <-chan struct{}, err error) {
 	l := p.node.opts.Limits
 	p.mu.Lock()
@@ -130,33 +134,34 @@ func (p *proposer) enqueue(x *proposal) (routeChanged <-chan struct{}, err error
 		return routeChanged, p.node.StopCause()
 	}
 	if !x.urgent && (p.mu.commands >= l.PendingCommands || p.mu.bytes+int64(len(x.raw)) > l.PendingBytes) {
-		return routeChanged, errPending
+		return routeChanged, errQueueFull
 	}
-	if x.alone && p.forwardAlone(x) {
+	if x.sendAlone && p.forwardAlone(x) {
 		return routeChanged, nil
 	}
-	p.push(x)
-	p.rouse()
+	p.pushProposal(x)
+	p.wakeWorker()
 	return routeChanged, nil
 }
 
-// rouse wakes a goroutine for what was queued, if it may leave and none is on its way already. Whatever else lets it leave
-// wakes them, or comes from one of them, which looks again itself. Called with mu held.
-func (p *proposer) rouse() {
-	if !p.mu.roused && p.ready(p.mu.route) {
-		p.mu.roused = true
-		p.work.Signal()
+// wakeWorker wakes a worker if the queued commands should be sent and no worker is awake already.
+// Every other event that lets commands be sent wakes the workers itself, or happens in a worker,
+// which checks again. The caller holds p.mu.
+func (p *proposer) wakeWorker() {
+	if !p.mu.workerAwake && p.shouldSend(p.mu.route) {
+		p.mu.workerAwake = true
+		p.workAvailable.Signal()
 	}
 }
 
-// push is called with mu held.
-func (p *proposer) push(x *proposal) {
+// pushProposal counts a proposal toward the limits, and queues it. The caller holds p.mu.
+func (p *proposer) pushProposal(x *proposal) {
 	p.mu.commands++
 	p.mu.bytes += int64(len(x.raw))
 	p.requeue(x)
 }
 
-// requeue is push for what is counted already. Called with mu held.
+// requeue queues a proposal that is counted already. The caller holds p.mu.
 func (p *proposer) requeue(x *proposal) {
 	if x.urgent {
 		p.mu.urgent = append(p.mu.urgent, x)
@@ -165,9 +170,9 @@ func (p *proposer) requeue(x *proposal) {
 	}
 }
 
-// enqueueGroup takes a frame of another node's commands. It refuses the whole frame unless this node leads the cell:
-// commands are forwarded once, never around in a circle.
-func (p *proposer) enqueueGroup(props []*proposal) wire.Outcome {
+// enqueueForwarded queues the commands of another node's frame. It refuses the whole frame unless
+// this node leads the cell, so that commands are forwarded only once and never in a circle.
+func (p *proposer) enqueueForwarded(props []*proposal) wire.Outcome {
 	l := p.node.opts.Limits
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -186,22 +191,23 @@ func (p *proposer) enqueueGroup(props []*proposal) wire.Outcome {
 		props = urgent
 	}
 	for _, x := range props {
-		p.push(x)
+		p.pushProposal(x)
 	}
-	p.rouse()
+	p.wakeWorker()
 	return wire.Applied
 }
 
-// withdraw takes a proposal back out of the queue. It reports false if it had left already.
-func (p *proposer) withdraw(x *proposal) bool {
-	if !p.remove(x) {
+// withdrawProposal takes a proposal out of the queue. It returns false if the proposal has left the
+// queue already.
+func (p *proposer) withdrawProposal(x *proposal) bool {
+	if !p.removeFromQueue(x) {
 		return false
 	}
 	x.admission.End()
 	return true
 }
 
-func (p *proposer) remove(x *proposal) bool {
+func (p *proposer) removeFromQueue(x *proposal) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	queue := &p.mu.normal
@@ -223,10 +229,10 @@ func (p *proposer) remove(x *proposal) bool {
 	return true
 }
 
-// route tells where commands go now.
+// route says where this node's commands go: into its own term, to another leader, or nowhere yet.
 type route struct {
-	term    *leadership.Term // not nil: this node leads the cell and has caught up with its own term
-	server  raft.ServerID    // else: the leader, "" = none is known
+	term    *leadership.Term // set if this node leads the cell and its term is open
+	server  raft.ServerID    // the leader if term is nil; "" if none is known
 	ctx     context.Context  // ends when the route changes
 	changed chan struct{}    // closed when the route changes
 }
@@ -237,28 +243,30 @@ func (p *proposer) route() route {
 	return p.mu.route
 }
 
-// setRoute is called by Node.track only. What others forwarded here goes back to them when this node does not
-// lead any more, because their next attempt may reach the new leader in one step.
+// setRoute changes the route; only Node.trackLeader calls it. If this node no longer leads, it
+// refuses the commands that other nodes have forwarded, so that their next attempt goes straight to
+// the new leader.
 func (p *proposer) setRoute(r route) {
 	p.mu.Lock()
 	close(p.mu.route.changed)
 	r.changed = make(chan struct{})
 	p.mu.route = r
 	var back []*proposal
-	p.recall()
+	p.requeueCacheWaiters()
 	if r.term == nil {
-		back = p.takeOut(&p.mu.urgent, forwarded, back)
-		back = p.takeOut(&p.mu.normal, forwarded, back)
+		back = p.extractMatching(&p.mu.urgent, isForwarded, back)
+		back = p.extractMatching(&p.mu.normal, isForwarded, back)
 	}
-	p.work.Broadcast()
+	p.workAvailable.Broadcast()
 	p.mu.Unlock()
 	for _, x := range back {
 		x.complete(wire.Refused, nil)
 	}
 }
 
-// takeOut moves the proposals that match out of a queue, and out of what is counted. Called with mu held.
-func (p *proposer) takeOut(queue *[]*proposal, match func(*proposal) bool, into []*proposal) []*proposal {
+// extractMatching removes the matching proposals from a queue and from the counts, and appends them
+// to into. The caller holds p.mu.
+func (p *proposer) extractMatching(queue *[]*proposal, match func(*proposal) bool, into []*proposal) []*proposal {
 	n := len(into)
 	kept := (*queue)[:0:0]
 	for _, x := range *queue {
@@ -269,46 +277,49 @@ func (p *proposer) takeOut(queue *[]*proposal, match func(*proposal) bool, into 
 		}
 	}
 	*queue = kept
-	p.discount(into[n:])
+	p.uncountProposals(into[n:])
 	return into
 }
 
-// discount counts what has left the queue without being in a batch. Called with mu held.
-func (p *proposer) discount(list []*proposal) {
+// uncountProposals stops counting proposals that have left the queue without a batch. The caller
+// holds p.mu.
+func (p *proposer) uncountProposals(list []*proposal) {
 	p.mu.commands -= len(list)
 	for _, x := range list {
 		p.mu.bytes -= int64(len(x.raw))
 	}
 }
 
-// leave counts a batch no more. That comes before its callers are answered, so that a caller's next command does not find
-// its place taken. Called with mu held.
-func (p *proposer) leave(b *batch) {
-	if !b.left {
-		b.left = true
+// uncountBatch stops counting a batch toward the queue's limits. It is called before the batch's
+// callers are answered, so that their next commands find room. The caller holds p.mu.
+func (p *proposer) uncountBatch(b *batch) {
+	if !b.uncounted {
+		b.uncounted = true
 		p.mu.commands -= b.commands
 		p.mu.bytes -= b.bytes
 	}
 }
 
-// forwarded reports whether another node waits for a proposal.
-func forwarded(x *proposal) bool { return x.group != nil }
+// isForwarded reports whether a proposal came from another node.
+func isForwarded(x *proposal) bool { return x.frame != nil }
 
-// setLogFull makes proposals wait, or lets them go on: the log has reached its limit and a snapshot is on its way.
+// setLogFull says whether the log has reached its limit while a snapshot is being written. As long
+// as it has, proposals that are not urgent wait.
 func (p *proposer) setLogFull(on bool) {
 	p.mu.Lock()
 	p.mu.logFull = on
 	admissions := p.takeAdmissions()
-	p.work.Broadcast()
+	p.workAvailable.Broadcast()
 	p.mu.Unlock()
 	for _, t := range admissions {
 		t.End()
 	}
 }
 
-// takeAdmissions takes their admissions from the proposals that wait for a full log; they are admitted again later. Otherwise the end
-// of a session would wait for its own queued commands, and so the locks of a dead holder for the snapshot.
-// Called with mu held.
+// takeAdmissions removes the admissions from the proposals that wait for a full log, and returns
+// them. The proposals are admitted again later. Otherwise the end of a session would wait for the
+// session's queued commands, and so a dead holder's locks would wait for the snapshot. The caller
+// holds p.mu.
 func (p *proposer) takeAdmissions() (list []leadership.Admission) {
 	if !p.mu.logFull {
 		return nil
@@ -322,16 +333,16 @@ func (p *proposer) takeAdmissions() (list []leadership.Admission) {
 	return list
 }
 
-// close ends the proposer: its goroutines return when what they have in flight is decided. What is queued stays with
-// its callers, which see Node.Halted.
+// close stops the proposer. Its workers return when their batches in flight are decided. Queued
+// commands are not completed; their callers return when they see Node.Halted.
 func (p *proposer) close() {
 	p.mu.Lock()
 	p.mu.closed = true
-	p.recall()
+	p.requeueCacheWaiters()
 	var back []*proposal
-	back = p.takeOut(&p.mu.urgent, forwarded, back)
-	back = p.takeOut(&p.mu.normal, forwarded, back)
-	p.work.Broadcast()
+	back = p.extractMatching(&p.mu.urgent, isForwarded, back)
+	back = p.extractMatching(&p.mu.normal, isForwarded, back)
+	p.workAvailable.Broadcast()
 	p.mu.Unlock()
 	for _, x := range back {
 		x.complete(wire.Refused, nil)

@@ -11,7 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// What is in flight is bounded in bytes, but for what gives something back. Who comes too late is told, and the others' calls go on.
+// What is in flight is bounded in bytes, but for what gives something back. Who comes too late is
+// told, and the others' calls go on.
 func TestQueueIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := found(t, Config{Settings: leadership.Settings{Limits: rule.Limits{PendingBytes: command.Max}}}, "n0")[0]
@@ -56,7 +57,8 @@ func TestQueueIsBounded(t *testing.T) {
 	})
 }
 
-// A command has left the queue when its caller gets the answer, so the caller's next command finds room.
+// A command has left the queue when its caller gets the answer, so the caller's next command finds
+// room.
 func TestAnsweredCommandHasLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := found(t, Config{}, "n0")[0]
@@ -69,7 +71,7 @@ func TestAnsweredCommandHasLeft(t *testing.T) {
 		p.mu.commands++
 		p.mu.bytes += size
 		p.mu.Unlock()
-		p.deliver(number, nil)
+		p.deliverResults(number, nil)
 		if now := queued(n); now != before {
 			t.Errorf("%d bytes are counted after the answer, want %d", now, before)
 		}

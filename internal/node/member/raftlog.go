@@ -9,31 +9,36 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raftLog is the store's log as raft has it. It keeps three promises that raft does not make:
+// raftLog wraps the store's log for raft. It adds three guarantees that raft does not give.
 //
-// What a term admitted is proposed in that term or not at all. The term has made uncacheable what the commands change, and had
-// clients drop it; another one knows nothing of that. Nothing before this could make sure of it: however late a goroutine looks
-// at the term, raft may lose it and win another before it takes the entry. Here the entry has its term, and is not in the log.
+// First, an entry that a term has admitted is appended in that term or not at all. The term has
+// made clients drop the cached entries that the commands change, and a later term knows nothing of
+// that. No earlier check can guarantee this: however late a goroutine checks the term, raft may
+// lose that term and win another before it takes the entry. In StoreLogs the entry has its final
+// term, and is not in the log yet.
 //
-// Some entries stay below the newest snapshot, also when so many were written beside it that raft would keep those alone. See
-// trailingFloor. And what a member needs next that is given a snapshot, or that was: see Node.owed.
+// Second, some entries stay below the newest snapshot, even if so many were written during the
+// snapshot that raft would keep only those; see trailingFloor. The entries that a member needs
+// after it was sent a snapshot stay too; see Node.entriesToRetain.
 //
-// And it deletes no entry that was executed; see Node.Overwritten.
+// Third, no executed entry is overwritten; see Node.Overwritten.
 type raftLog struct {
 	raft.LogStore
-	covered func() (index, term uint64) // by the newest snapshot
-	owed    func() (entries uint64)     // so many of the newest stay
-	changed *atomic.Bool                // raft has read a change of members, as it does with all behind the newest snapshot when it begins
+	snapshotEnd func() (index, term uint64) // returns the last entry of the newest snapshot
+	retained    func() (entries uint64)     // returns how many of the newest entries must stay
+	// sawMemberChange is set when raft reads a change of members. At its start raft reads all
+	// entries after the newest snapshot.
+	sawMemberChange *atomic.Bool
 
-	executed    func() (index uint64) // raft has given entries up to this one to the state machine
-	overwritten func(index uint64)    // stops the node
+	lastExecuted func() (index uint64) // returns the last entry that the state machine was given
+	onOverwrite  func(index uint64)    // stops the node
 }
 
-// errExecuted refuses to delete an entry that was executed.
+// errExecuted is the error of an attempt to delete an entry that was executed.
 var errExecuted = errors.New("the entry was executed")
 
-// executed returns the index of the last entry that raft has given to the state machine.
-func (n *Node) executed() uint64 {
+// lastExecutedIndex returns the index of the last entry that raft has given to the state machine.
+func (n *Node) lastExecutedIndex() uint64 {
 	if r := n.raft.Load(); r != nil {
 		return r.AppliedIndex()
 	}
@@ -51,36 +56,38 @@ func (n *Node) Overwritten(index uint64) {
 	}
 }
 
-// errFormerTerm means that an entry was admitted in another term than that in which raft took it. raft steps down over it.
+// errFormerTerm means that an entry was admitted in an earlier term than the one in which raft took
+// it. raft steps down when it gets this error.
 var errFormerTerm = errors.New("admitted in a former term")
 
-// admittedIn marks an entry, on its way through raft, with the term that admitted it. Nobody stores the mark: the store has
-// checksums in that place, of another length.
-func admittedIn(term uint64, data []byte) raft.Log {
-	mark := make([]byte, markBytes)
+// markWithTerm returns a raft entry whose Extensions name the term that admitted it. The mark is
+// removed before the entry is stored. The store keeps checksums in that field, which have another
+// length.
+func markWithTerm(term uint64, data []byte) raft.Log {
+	mark := make([]byte, termMarkBytes)
 	binary.LittleEndian.PutUint64(mark, term)
 	return raft.Log{Data: data, Extensions: mark}
 }
 
-const markBytes = 9
+const termMarkBytes = 9
 
 func (l raftLog) GetLog(index uint64, e *raft.Log) error {
 	err := l.LogStore.GetLog(index, e)
-	if err == nil && e.Type == raft.LogConfiguration && index > 1 && !l.changed.Load() {
-		l.changed.Store(true)
+	if err == nil && e.Type == raft.LogConfiguration && index > 1 && !l.sawMemberChange.Load() {
+		l.sawMemberChange.Store(true)
 	}
 	return err
 }
 
 func (l raftLog) StoreLogs(entries []*raft.Log) error {
 	for _, e := range entries {
-		if len(e.Extensions) == markBytes && binary.LittleEndian.Uint64(e.Extensions) != e.Term {
+		if len(e.Extensions) == termMarkBytes && binary.LittleEndian.Uint64(e.Extensions) != e.Term {
 			return errFormerTerm
 		}
 	}
 	for _, e := range entries {
-		if len(e.Extensions) == markBytes {
-			e.Extensions = nil // on the leader, where nobody else has the entry yet
+		if len(e.Extensions) == termMarkBytes {
+			e.Extensions = nil // safe: on the leader nothing else refers to the entry yet
 		}
 	}
 	return l.LogStore.StoreLogs(entries)
@@ -91,20 +98,21 @@ func (l raftLog) DeleteRange(from, to uint64) error {
 	if err != nil {
 		return err
 	}
-	covered, _ := l.covered()
-	if first := max(from, covered+1); first <= min(to, l.executed()) {
-		l.overwritten(first)
+	covered, _ := l.snapshotEnd()
+	if first := max(from, covered+1); first <= min(to, l.lastExecuted()) {
+		l.onOverwrite(first)
 		return errExecuted
 	}
-	if to < last { // what a snapshot covers; else it is what the leader does not have, or everything
-		if to = min(to, covered-min(covered, trailingFloor), last-min(last, l.owed())); to < from {
+	if to < last { // a compaction; otherwise raft drops conflicting entries, or the whole log
+		to = min(to, covered-min(covered, trailingFloor), last-min(last, l.retained()))
+		if to < from {
 			return nil
 		}
 	}
 	return l.LogStore.DeleteRange(from, to)
 }
 
-// IsMonotonic is for raft, which asks for it.
+// IsMonotonic implements raft.MonotonicLogStore.
 func (l raftLog) IsMonotonic() bool {
 	m, ok := l.LogStore.(raft.MonotonicLogStore)
 	return ok && m.IsMonotonic()

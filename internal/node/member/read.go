@@ -18,28 +18,28 @@ import (
 
 // The way of a linearizable read:
 //
-//	Node.Read          the caller's goroutine
-//	  Term.ReadIndex      on the cell leader: note the commit index, join a confirm round
-//	  indexReader.index   elsewhere: one question to the leader for all who wait, which does the same there
-//	Node.at             wait until that index is applied here, take the root
+//	Node.Read                     runs in the caller's goroutine
+//	  Term.ReadIndex              on the cell leader: notes the commit index, joins a confirm round
+//	  indexReader.awaitReadIndex  on a follower: shares one request to the leader with other callers
+//	  Node.awaitIndex             waits until this node has applied that index, and takes the state
 //
-// Everything acknowledged before the read began is at or below the index: acknowledgements follow Apply, and what is
-// applied is committed. And the leader that gave the index led after the read began, so nobody else had acknowledged
-// anything newer by then.
+// Everything that was acknowledged before the read began is at or below the index, because a
+// command is acknowledged only after it is committed and applied. The leader that gave the index
+// still led after the read began, so no other leader had acknowledged anything newer.
 
-// Read returns a root that has everything acknowledged, by any node, before the call.
+// Read returns a state that has every write that any node acknowledged before the call.
 func (n *Node) Read(ctx context.Context) (*state.State, error) {
 	if err := rule.Ended(ctx); err != nil {
 		return nil, err
 	}
-	tries := attempts{pause: pace.Retries()}
+	tries := retryState{pause: pace.Retries()}
 	for {
 		r := n.proposer.route()
 		var index uint64
 		var err error
 		switch {
 		case r.term == nil:
-			index, err = n.indexReader.index(ctx)
+			index, err = n.indexReader.awaitReadIndex(ctx)
 		case n.opts.CacheBytes > 0:
 			index, err = r.term.LocalIndex(ctx)
 		default:
@@ -47,9 +47,9 @@ func (n *Node) Read(ctx context.Context) (*state.State, error) {
 		}
 		if err == nil {
 			pace.Yield()
-			root, err := n.at(ctx, index)
+			root, err := n.awaitIndex(ctx, index)
 			if err != nil && ctx.Err() != nil {
-				err = &behindError{has: n.Root().Index(), needs: index, why: n.why(), err: err}
+				err = &behindError{has: n.Root().Index(), needs: index, why: n.describeMissing(), err: err}
 			}
 			return root, err
 		}
@@ -57,9 +57,9 @@ func (n *Node) Read(ctx context.Context) (*state.State, error) {
 			return nil, n.StopCause()
 		}
 		if tries.began.IsZero() {
-			tries.began = time.Now() // not before: most reads need no clock
+			tries.began = time.Now() // only now, because most reads need no clock
 		}
-		if err := n.again(ctx, &tries, r.changed, nil); err != nil {
+		if err := n.awaitRetry(ctx, &tries, r.changed, nil); err != nil {
 			return nil, err
 		}
 	}
@@ -76,16 +76,18 @@ func (n *Node) Ready(ctx context.Context) error {
 	}
 	root, err := n.Read(ctx)
 	if err == nil {
-		n.updateAge(root) // the goroutine that applied it may not have come to that, and FastGet would know nothing
+		// The applying goroutine may not have updated the age yet, and FastGet would fail.
+		n.updateAge(root)
 	}
 	return err
 }
 
-// behindError means that the cell leader answered in time, and this node had not applied what it named. Programs look for
-// ErrNoQuorum when a read is not answered, so that is in its chain; but nothing is wrong with the cell, and the text does not say so.
+// behindError means that the cell leader returned a read index in time, but this node had not
+// applied the log that far. It matches ErrNoQuorum, because programs look for that when a read is
+// not answered. Its text does not mention a quorum, because nothing is wrong with the cell.
 type behindError struct {
-	has, needs uint64 // entries
-	why        string // "" = not known
+	has, needs uint64 // the applied index, and the read index
+	why        string // what the node is known to lack, or ""
 	err        error
 }
 
@@ -102,7 +104,7 @@ func (e *behindError) Unwrap() []error { return []error{fault.ErrNoQuorum, e.err
 // answerReadIndex is the leader's side of indexReader.
 func (n *Node) answerReadIndex(ctx context.Context, _ transport.PeerInfo, _ []byte) ([]byte, error) {
 	term := n.proposer.route().term
-	if term == nil || n.stalled() {
+	if term == nil || n.isDiskStalled() {
 		return nil, transport.ErrNotLeader
 	}
 	index, err := term.ReadIndex(ctx)
@@ -112,11 +114,12 @@ func (n *Node) answerReadIndex(ctx context.Context, _ transport.PeerInfo, _ []by
 	return binary.LittleEndian.AppendUint64(nil, index), nil
 }
 
-// indexReader asks the cell leader for read indexes, one question at a time for all callers that have come meanwhile. Like a
-// confirm round, a question serves only those who came before it was sent.
+// indexReader asks the cell leader for read indexes. It has one request in flight, and all callers
+// that arrive meanwhile share the next one. Like a confirm round, a request serves only the callers
+// that arrived before it was sent.
 type indexReader struct {
 	node *Node
-	wake chan struct{} // cap 1: next is not nil
+	wake chan struct{} // cap 1: signalled when mu.next is set
 
 	mu struct {
 		sync.Mutex
@@ -132,8 +135,8 @@ type indexRequest struct {
 
 func newIndexReader(n *Node) *indexReader { return &indexReader{node: n, wake: make(chan struct{}, 1)} }
 
-// index waits for an answer to a question asked after the call, or for ctx, or for this node to become leader itself.
-func (r *indexReader) index(ctx context.Context) (uint64, error) {
+// awaitReadIndex returns the answer to a request that is sent after the call began.
+func (r *indexReader) awaitReadIndex(ctx context.Context) (uint64, error) {
 	r.mu.Lock()
 	q := r.mu.next
 	if q == nil {
@@ -152,7 +155,8 @@ func (r *indexReader) index(ctx context.Context) (uint64, error) {
 	}
 }
 
-// run asks until the node stops. A question is repeated until it is answered, whoever leads by then.
+// run sends the requests until the node stops. It repeats each request until some leader answers
+// it.
 func (r *indexReader) run() {
 	n := r.node
 	for {
@@ -171,9 +175,9 @@ func (r *indexReader) run() {
 		for {
 			to := n.proposer.route()
 			sent := n.clock.Boot()
-			index, err := r.ask(to)
+			index, err := r.requestIndex(to)
 			if err == nil {
-				n.confirmed(index, sent) // first: who asked may go on with FastGet
+				n.recordConfirmation(index, sent) // before done is closed, because a caller may call FastGet next
 				q.index = index
 				close(q.done)
 				break
@@ -183,7 +187,7 @@ func (r *indexReader) run() {
 			}
 			pause := pace.Retry
 			if to.term == nil && to.server == "" {
-				pause = n.opts.HeartbeatTimeout // nobody to ask before the route changes
+				pause = n.opts.HeartbeatTimeout // no leader can be asked until the route changes
 			}
 			select {
 			case <-to.changed:
@@ -195,7 +199,7 @@ func (r *indexReader) run() {
 	}
 }
 
-func (r *indexReader) ask(to route) (uint64, error) {
+func (r *indexReader) requestIndex(to route) (uint64, error) {
 	n := r.node
 	if to.term != nil {
 		return to.term.ReadIndex(to.ctx)

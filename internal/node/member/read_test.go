@@ -9,8 +9,9 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Goal: members share the leader's confirm rounds, and none believes its memory newer than it is. Method: the leader is
-// asked a while after a round, whose age it must give, and again once that is no longer recent, when it must begin another.
+// Goal: members share the leader's confirm rounds, and none believes its memory newer than it is.
+// Method: the leader is asked a while after a round, whose age it must give, and again once that is
+// no longer recent, when it must begin another.
 func TestRecent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := found(t, Config{}, "n0")[0]

@@ -18,17 +18,17 @@ func TestRecentReads(t *testing.T) {
 		{"/a", 1, time.Millisecond, false},
 		{"/b", 1, time.Millisecond, true},
 		{"/a", 2, 2 * time.Millisecond, true}, // it has changed
-		{"/a", 2, recentReadsTime + time.Millisecond, false},
-		{"/a", 2, 4 * recentReadsTime, true},
+		{"/a", 2, recentReadsWindow + time.Millisecond, false},
+		{"/a", 2, 4 * recentReadsWindow, true},
 	} {
-		if got := f.first(tt.path, tt.revision, tt.at); got != tt.want {
+		if got := f.isFirstRead(tt.path, tt.revision, tt.at); got != tt.want {
 			t.Errorf("%s at revision %d after %v: %v", tt.path, tt.revision, tt.at, got)
 		}
 	}
 	for i := range 5 * recentReadsMax {
-		f.first(fmt.Sprint("/", i), 1, 4*recentReadsTime)
+		f.isFirstRead(fmt.Sprint("/", i), 1, 4*recentReadsWindow)
 	}
-	if n := len(f.now) + len(f.was); n > 2*recentReadsMax {
+	if n := len(f.current) + len(f.previous); n > 2*recentReadsMax {
 		t.Errorf("%d reads are remembered", n)
 	}
 }

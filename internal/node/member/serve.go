@@ -19,9 +19,10 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
+// Query answers a linearizable read.
 func (n *Node) Query(ctx context.Context, q wire.Query) (wire.Answer, error) {
-	if n.keeps(&q) {
-		if a, ok := n.local.entry(ctx, q.Path); ok {
+	if n.isCacheable(&q) {
+		if a, ok := n.localCache.readEntry(ctx, q.Path); ok {
 			return a, nil
 		}
 	}
@@ -30,29 +31,34 @@ func (n *Node) Query(ctx context.Context, q wire.Query) (wire.Answer, error) {
 		return wire.Answer{}, err
 	}
 	if q.Kind == wire.QueryHandle && root.Key() == "" {
-		// The first handle of the cell. Whoever brings a key first gives it to the cell.
+		// This is the cell's first handle, so the cell needs a key. The first key that is proposed
+		// wins.
 		c := command.Command{Kind: command.KindCellKey}
 		rand.Read(c.Key[:])
 		if _, err := n.ProposeCounted(ctx, command.Append(nil, &c), false); err != nil {
 			return wire.Answer{}, err
 		}
-		if root, err = n.Read(ctx); err != nil {
+		root, err = n.Read(ctx)
+		if err != nil {
 			return wire.Answer{}, err
 		}
 	}
 	return cell.Ask(root, q), nil
 }
 
+// Peek answers a read from this node's state, at revision seen or later. It also returns how old
+// the answer may be.
 func (n *Node) Peek(ctx context.Context, q wire.Query, seen uint64) (wire.Answer, time.Duration, error) {
-	root, age, err := n.recent(ctx, seen)
+	root, age, err := n.localState(ctx, seen)
 	if err != nil {
 		return wire.Answer{}, 0, err
 	}
 	return cell.Ask(root, q), age, nil
 }
 
+// PeekEntry is Peek for one entry and this node's own callers.
 func (n *Node) PeekEntry(ctx context.Context, path string, seen uint64) (cell.Glimpse, error) {
-	root, age, err := n.recent(ctx, seen)
+	root, age, err := n.localState(ctx, seen)
 	if err != nil {
 		return cell.Glimpse{}, err
 	}
@@ -64,15 +70,16 @@ func (n *Node) PeekEntry(ctx context.Context, path string, seen uint64) (cell.Gl
 	return g, nil
 }
 
-// recent gives the state in this node's memory, not older than revision seen, and how old it may be.
-func (n *Node) recent(ctx context.Context, seen uint64) (*state.State, time.Duration, error) {
+// localState returns this node's state, at revision seen or later, and how old the state may be.
+func (n *Node) localState(ctx context.Context, seen uint64) (*state.State, time.Duration, error) {
 	if n.Stopped() {
 		return nil, 0, n.StopCause()
 	}
-	// The age is taken before the root, which can only be newer.
+	// Take the age before the state, so that the state is at least as new as the age says.
 	age, err := n.Age()
 	if err != nil && seen > 0 {
-		// Whoever asks has had an answer already, by a write or by another read, so the cell can be asked how far to be.
+		// This node has not caught up yet, but the caller has had an answer to a write or a read.
+		// So the cell works, and a linearizable read can catch up.
 		asked := n.clock.Boot()
 		if _, err = n.Read(ctx); err == nil {
 			age = n.clock.Boot() - asked
@@ -84,25 +91,28 @@ func (n *Node) recent(ctx context.Context, seen uint64) (*state.State, time.Dura
 	pace.Yield()
 	root := n.root.Load()
 	if root.Revision() < seen {
-		root, err = n.atRevision(ctx, seen)
+		root, err = n.awaitRevision(ctx, seen)
 	}
 	return root, age, err
 }
 
+// Establish opens the session that c describes. It fills in the session's id.
 func (n *Node) Establish(ctx context.Context, c *command.Command) (cell.Established, error) {
-	slot, err := n.slot(ctx)
+	slot, err := n.sessionSlot(ctx)
 	if err != nil {
 		return cell.Established{}, err
 	}
 	c.Slot, c.Node = slot, string(n.server)
-	if c.Nonce == [16]byte{} { // else it is OwnNonce
+	if c.Nonce == [16]byte{} { // otherwise the caller has set OwnNonce
 		rand.Read(c.Nonce[:])
 	}
 	for {
-		if c.Session, err = n.ids.next(slot, time.Now()); err != nil {
+		c.Session, err = n.sessionIDs.nextID(slot, time.Now())
+		if err != nil {
 			return cell.Established{}, err
 		}
-		// The lease counts from the first sending of this id: every copy of the command asks for the same promise.
+		// The lease counts from the first attempt with this id, because any copy of the command may
+		// be the one that is executed.
 		e := cell.Established{ID: c.Session, Epoch: n.epoch(), Sent: n.clock.Boot()}
 		r, err := n.ProposeCounted(ctx, command.Append(nil, c), false)
 		if err != nil {
@@ -113,15 +123,17 @@ func (n *Node) Establish(ctx context.Context, c *command.Command) (cell.Establis
 			e.Revision = r.Revision
 			return e, nil
 		case command.SessionRefused:
-			n.ids.raise(r.Floor) // ids up to there were used, by this clock before it went back or by a former run
+			// The ids up to Floor were used, by an earlier run or before the clock went back.
+			n.sessionIDs.raiseFloor(r.Floor)
 		default:
 			return cell.Established{}, rule.CodeError(r.Code)
 		}
 	}
 }
 
-// Renew waits for a cell leader rather than fail: whoever asks would ask again and again, and thousands of clients that do
-// so keep a busy cell from its election.
+// Renew passes a KeepAlive to the cell leader. If there is no leader, it waits for one and does not
+// fail. Otherwise thousands of clients would retry all the time, and keep a busy cell from electing
+// a leader.
 func (n *Node) Renew(ctx context.Context, k *wire.KeepAlive) ([]byte, error) {
 	to := n.proposer.route()
 	for to.term == nil && to.server == "" {
@@ -134,7 +146,7 @@ func (n *Node) Renew(ctx context.Context, k *wire.KeepAlive) ([]byte, error) {
 		}
 		to = n.proposer.route()
 	}
-	ctx, cancel := to.bound(ctx)
+	ctx, cancel := to.bindContext(ctx)
 	defer cancel()
 	if to.term != nil {
 		return to.term.KeepAlive(ctx, k)
@@ -142,17 +154,17 @@ func (n *Node) Renew(ctx context.Context, k *wire.KeepAlive) ([]byte, error) {
 	return n.transport.Call(ctx, to.server, wire.KindKeepAlive, wire.AppendKeepAlive(nil, k))
 }
 
-// ServeCache answers what a client that caches asks, or has the cell leader answer. Who passes it on has judged what principal may
-// ask.
+// ServeCache has the cell leader answer a call of a client's cache. The caller has checked that
+// principal may make the call.
 func (n *Node) ServeCache(ctx context.Context, principal string, k wire.Kind, c *wire.CacheCall) (*wire.CacheAnswer, error) {
 	to := n.proposer.route()
 	switch {
-	case to.term != nil && !n.stalled():
+	case to.term != nil && !n.isDiskStalled():
 		return to.term.Cache(ctx, principal, k, c)
 	case to.term != nil || to.server == "":
 		return nil, transport.ErrNotLeader
 	}
-	ctx, cancel := to.bound(ctx)
+	ctx, cancel := to.bindContext(ctx)
 	defer cancel()
 	call := wire.CachedCall{Principal: principal, Kind: k, CacheCall: *c}
 	b, err := n.transport.Call(ctx, to.server, wire.KindCached, wire.AppendCachedCall(nil, &call))
@@ -163,8 +175,8 @@ func (n *Node) ServeCache(ctx context.Context, principal string, k wire.Kind, c 
 	return &a, err
 }
 
-// bound returns a context that also ends when the route does.
-func (r route) bound(ctx context.Context) (context.Context, context.CancelFunc) {
+// bindContext returns a context that ends with ctx, or when the route changes.
+func (r route) bindContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(r.ctx, cancel)
 	return ctx, func() {
@@ -173,9 +185,13 @@ func (r route) bound(ctx context.Context) (context.Context, context.CancelFunc) 
 	}
 }
 
-// leaderCall decodes another member's call to the cell leader, and returns the term that answers it, or ErrNotLeader.
-func leaderCall[T any](n *Node, question []byte, parse func([]byte) (T, error)) (term *leadership.Term, call T, err error) {
-	if term = n.proposer.route().term; term == nil || n.stalled() {
+// parseLeaderCall decodes another member's call to the cell leader, and returns the term that
+// answers it, or ErrNotLeader.
+func parseLeaderCall[T any](
+	n *Node, question []byte, parse func([]byte) (T, error),
+) (term *leadership.Term, call T, err error) {
+	term = n.proposer.route().term
+	if term == nil || n.isDiskStalled() {
 		return nil, call, transport.ErrNotLeader
 	}
 	call, err = parse(question)
@@ -184,7 +200,7 @@ func leaderCall[T any](n *Node, question []byte, parse func([]byte) (T, error)) 
 
 // answerKeepAlive is the cell leader's side of Renew.
 func (n *Node) answerKeepAlive(ctx context.Context, _ transport.PeerInfo, question []byte) ([]byte, error) {
-	term, k, err := leaderCall(n, question, wire.ParseKeepAlive)
+	term, k, err := parseLeaderCall(n, question, wire.ParseKeepAlive)
 	if err != nil {
 		return nil, err
 	}
@@ -193,7 +209,7 @@ func (n *Node) answerKeepAlive(ctx context.Context, _ transport.PeerInfo, questi
 
 // answerCached is the cell leader's side of ServeCache.
 func (n *Node) answerCached(ctx context.Context, from transport.PeerInfo, question []byte) ([]byte, error) {
-	term, c, err := leaderCall(n, question, wire.ParseCachedCall)
+	term, c, err := parseLeaderCall(n, question, wire.ParseCachedCall)
 	if err != nil {
 		return nil, err
 	}
@@ -205,6 +221,7 @@ func (n *Node) answerCached(ctx context.Context, from transport.PeerInfo, questi
 	return wire.AppendCacheAnswer(nil, a), nil
 }
 
+// Register starts a watch for this node's own callers. It also returns the present revision.
 func (n *Node) Register(ctx context.Context, key watch.Key, from uint64) (cell.Watcher, uint64, error) {
 	w, now, err := n.RegisterFor(ctx, n.opts.ID, key, from)
 	if err != nil {
@@ -232,7 +249,7 @@ func (n *Node) RegisterFor(ctx context.Context, principal string, key watch.Key,
 // Watch is a watch on a node.
 type Watch struct {
 	*watch.Watch
-	Principal string // who is told
+	Principal string // the watcher, whose rights decide which events are shown
 	On        interface {
 		Root() *state.State
 		Halted() <-chan struct{}
@@ -243,29 +260,31 @@ type Watch struct {
 func (w *Watch) Next(ctx context.Context) (cell.Sight, error) {
 	for {
 		led, err := w.Watch.Next(ctx, w.On.Halted(), w.On.StopCause)
-		s := cell.Sight{Led: led, Done: w.Done, Events: w.visible()}
+		s := cell.Sight{Led: led, Done: w.Done, Events: w.visibleEvents()}
 		if err != nil || led || len(s.Events) > 0 || len(w.Found) == 0 {
 			return s, err
 		}
 	}
 }
 
-// More gives what follows without waiting for it. If there is nothing it gives how far that is known, 0 if it is not.
+// More returns the next events without waiting. If there are none, the Sight says up to which
+// revision that is known, or 0 if it is not known.
 func (w *Watch) More() (s cell.Sight, more bool, err error) {
 	led, changed, _, err := w.Watch.Look()
 	switch {
 	case err != nil:
 		return s, false, err
 	case led || len(w.Found) > 0:
-		return cell.Sight{Led: led, Done: w.Done, Events: w.visible()}, true, nil
+		return cell.Sight{Led: led, Done: w.Done, Events: w.visibleEvents()}, true, nil
 	case changed != nil:
 		s.Done = w.Done
 	}
 	return s, false, nil
 }
 
-// visible gives those of the events found that the watcher may hear of, by the lists as they are now.
-func (w *Watch) visible() []state.Event {
+// visibleEvents returns those of the found events that the watcher may see, by the present access
+// control lists.
+func (w *Watch) visibleEvents() []state.Event {
 	root := w.On.Root()
 	hidden := func(e state.Event) bool { return !root.MayHear(w.Principal, &e) }
 	if !root.Guarded() || !slices.ContainsFunc(w.Found, hidden) {

@@ -12,10 +12,10 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// sessionIDs makes the ids of this node's sessions: sonyflake's time, sequence and machine, where the machine is the
-// slot that the cell gave this node. Unlike an address, a slot is never shared by two nodes. The cell refuses an id
-// that is not above all ids that the slot had before, and names that floor; so a clock that went back costs an attempt
-// and never an id used twice.
+// sessionIDs makes the ids of this node's sessions. An id is a sonyflake: a time, a sequence and a
+// machine. The machine is the slot that the cell gave this node, which two nodes never share,
+// unlike an address. The cell refuses an id that is not above all earlier ids of the slot, and
+// returns that floor. So if the clock goes back, that costs one attempt, and no id is used twice.
 type sessionIDs struct {
 	mu   sync.Mutex
 	last uint64
@@ -23,45 +23,49 @@ type sessionIDs struct {
 
 const slotBits = 16
 
-// next returns an id above all that it returned before and above the floor.
-func (s *sessionIDs) next(slot uint32, now time.Time) (uint64, error) {
+// nextID returns an id that is above all earlier ones, and above the floor.
+func (s *sessionIDs) nextID(slot uint32, now time.Time) (uint64, error) {
 	machine := func() (int, error) { return int(slot), nil }
-	// Before 1970, where a machine without a clock of its own starts.
+	// The start is before 1970, because the time of a machine without a hardware clock starts in
+	// 1970.
 	flake, err := sonyflake.New(sonyflake.Settings{StartTime: time.Unix(-1, 0), MachineID: machine})
 	if err != nil {
 		return 0, fmt.Errorf("session id: %w", err)
 	}
-	// NextID would sleep when the clock went back or the numbers of its 10 ms are used up.
+	// Use Compose, because NextID would sleep if the clock went back or the ids of 10 ms are used
+	// up.
 	id, err := flake.Compose(now, 0, int(slot))
 	if err != nil {
 		return 0, fmt.Errorf("session id: the clock of this machine shows %v: %w", now, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// The step keeps the machine bits: ids of one slot differ in what stands above them.
+	// The increment keeps the machine bits: the ids of one slot differ only in the higher bits.
 	s.last = max(uint64(id), s.last+1<<slotBits)
 	return s.last, nil
 }
 
-// raise makes the next id greater than floor.
-func (s *sessionIDs) raise(floor uint64) {
+// raiseFloor makes the next id greater than floor.
+func (s *sessionIDs) raiseFloor(floor uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.last = max(s.last, floor)
 }
 
-// slot asks the cell, once, for this node's slot.
-func (n *Node) slot(ctx context.Context) (uint32, error) {
-	if s := n.slotKnown.Load(); s != 0 {
+// sessionSlot returns this node's slot, which is a part of its session ids. The first call asks the
+// cell for the slot.
+func (n *Node) sessionSlot(ctx context.Context) (uint32, error) {
+	if s := n.slotPlusOne.Load(); s != 0 {
 		return uint32(s - 1), nil
 	}
-	r, err := n.ProposeCounted(ctx, command.Append(nil, &command.Command{Kind: command.KindAssignSlot, Node: string(n.server)}), false)
+	assign := command.Command{Kind: command.KindAssignSlot, Node: string(n.server)}
+	r, err := n.ProposeCounted(ctx, command.Append(nil, &assign), false)
 	if err != nil {
 		return 0, err
 	}
 	if r.Code != command.OK {
 		return 0, rule.CodeError(r.Code)
 	}
-	n.slotKnown.Store(uint64(r.Slot) + 1)
+	n.slotPlusOne.Store(uint64(r.Slot) + 1)
 	return r.Slot, nil
 }

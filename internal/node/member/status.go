@@ -9,19 +9,22 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/witness"
 )
 
-// Server is this node's name in raft's configuration.
+// Server returns this node's id in raft's configuration.
 func (n *Node) Server() raft.ServerID { return n.server }
 
-// Term is the term in which this node leads the cell, or nil. The term may not have opened yet.
+// Term returns the term in which this node leads the cell, or nil. The term may not have opened
+// yet.
 func (n *Node) Term() *leadership.Term { return n.term.Load() }
 
-// Watchers is how many watches this node has.
+// Watchers returns how many watches this node has.
 func (n *Node) Watchers() int { return n.watches.Count() }
 
-// AgreedIndex is the last index at which this node is known to have had the state of a majority of the voters.
+// AgreedIndex returns the last index at which this node is known to have had the same state as a
+// majority of the voters.
 func (n *Node) AgreedIndex() uint64 { return n.marks.AgreedIndex() }
 
-// Contact returns what a member is known to have in its log and how long it has been silent, if this node leads the cell.
+// Contact returns the last log entry that a member is known to have, and how long the member has
+// been silent. Both are 0 unless this node leads the cell.
 func (n *Node) Contact(server raft.ServerID) (index uint64, silent time.Duration) {
 	if term := n.proposer.route().term; term != nil {
 		return term.Contact(server)
@@ -29,7 +32,8 @@ func (n *Node) Contact(server raft.ServerID) (index uint64, silent time.Duration
 	return 0, 0
 }
 
-// Tolerated is how many more voters may fall silent before the cell stands still. It is 0 unless this node leads the cell.
+// Tolerated returns how many more voters may fail before the cell stands still. It is 0 unless this
+// node leads the cell.
 func (n *Node) Tolerated() int {
 	term := n.term.Load()
 	if term == nil {

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// A leader whose term has not opened yet counts who answers as later: it must not say that one may fail where none may.
+// A leader whose term has not opened yet counts who answers as later: it must not say that one may
+// fail where none may.
 func TestToleratedBeforeTermOpens(t *testing.T) {
 	inThree(t, func(t *testing.T, nodes []*Node, lead *Node) {
 		lost := nodes[0]

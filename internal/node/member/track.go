@@ -8,12 +8,12 @@ import (
 	"github.com/chubbygo/chubby/internal/node/leadership"
 )
 
-// track follows who leads the cell, and begins and ends this node's terms. It is the only goroutine that changes the
-// proposer's route.
+// trackLeader follows who leads the cell, and begins and ends this node's terms. It is the only
+// goroutine that changes the proposer's route.
 //
-// raft's notifications only wake it; what it acts on is raft's state and term, so losing and regaining leadership
-// between two looks is seen as another term.
-func (n *Node) track() {
+// raft's notifications only wake the goroutine, which then reads raft's state and term. So if this
+// node loses and regains the leadership between two checks, it sees a new term.
+func (n *Node) trackLeader() {
 	var term *leadership.Term
 	end := func() {
 		if term != nil {
@@ -23,7 +23,7 @@ func (n *Node) track() {
 		}
 	}
 	cancelRoute := context.CancelFunc(func() {})
-	var known raft.ServerID // who led last, as far as this node knows
+	var lastLeader raft.ServerID // the last leader that this node knew
 	setRoute := func(r route) {
 		cancelRoute()
 		r.ctx, cancelRoute = context.WithCancel(n.Life())
@@ -34,13 +34,18 @@ func (n *Node) track() {
 		}
 		if running := n.raft.Load(); n.Life().Err() == nil { // a node that stops has not lost its leader
 			// The term is read after the leader, so it is not older.
-			n.opts.Listener.LeaderChanged(Leader{Server: leader, Self: leader == n.server, Term: running.CurrentTerm(), Heard: running.LastContact()})
+			n.opts.Listener.LeaderChanged(Leader{
+				Server: leader,
+				Self:   leader == n.server,
+				Term:   running.CurrentTerm(),
+				Heard:  running.LastContact(),
+			})
 		}
-		if leader != "" && leader != known {
-			if known != "" {
+		if leader != "" && leader != lastLeader {
+			if lastLeader != "" {
 				n.watches.LeaderChanged()
 			}
-			known = leader
+			lastLeader = leader
 		}
 	}
 	defer func() {
@@ -49,7 +54,7 @@ func (n *Node) track() {
 		end()
 	}()
 	begun := make(chan *leadership.Term, 1)
-	var to raft.ServerID
+	var routedTo raft.ServerID
 	for {
 		r := n.raft.Load()
 		number := r.CurrentTerm()
@@ -57,8 +62,9 @@ func (n *Node) track() {
 		if term != nil && (!leading || term.Number() != number) {
 			n.log.Debug("no longer cell leader", "term", term.Number())
 			setRoute(route{})
-			to = ""
-			// By its number: raft may be sending in a newer term of this node already.
+			routedTo = ""
+			// End the term by its number, because raft may already be sending in a newer term of
+			// this node.
 			n.transport.EndTerm(term.Number())
 			end()
 		}
@@ -66,7 +72,7 @@ func (n *Node) track() {
 		case leading && term == nil:
 			n.transport.LeaderTerm(number)
 			setRoute(route{})
-			to = ""
+			routedTo = ""
 			term = leadership.New(n.termNode, number)
 			n.term.Store(term)
 			term.Begin(begun)
@@ -75,13 +81,13 @@ func (n *Node) track() {
 			if id == "" {
 				id = n.opts.LastLeader()
 			}
-			if id != to && id != n.server {
-				to = id
+			if id != routedTo && id != n.server {
+				routedTo = id
 				setRoute(route{server: id})
 			}
 		}
 		select {
-		case <-n.leaderNews:
+		case <-n.leaderCheckDue:
 		case t := <-begun:
 			if t == term && t.Stands() {
 				setRoute(route{term: t})

@@ -17,8 +17,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// A node of a pair is ready when the other node may go: the witness has its vote, and would let this
-// node go on alone. There are two exceptions, in which waiting would help nobody:
+// A node of a pair is ready when the other node may go: the witness has its vote, and would let
+// this node go on alone. There are two exceptions, in which waiting would help nobody:
 //
 //   - The cell leader's register is down. The cell then needs both nodes, like a cell of three that
 //     has lost one, and an outage of the store must not keep programs from starting.
@@ -26,36 +26,37 @@ import (
 //     that adds or drops the setting must get past its first node.
 
 const (
-	registerLook = 30 * time.Second // between two looks of a follower at the register
-	recheckMax   = 5 * time.Second  // the longest pause between two checks of a node that waits
+	registerCheckInterval = 30 * time.Second // between two checks of the register by a follower
+	recheckPauseMax       = 5 * time.Second  // the longest pause between two checks of a node that waits
 )
 
 var (
-	errNotHolder     = errors.New("the other node alone has the newest writes; this node is ready when the witness names it too")
-	errWitnessUnsure = errors.New("this node has yet to learn that the witness would let it go on alone")
-	errWitnessLate   = errors.New("this node waits until the witness has its vote")
-	errWitnessStays  = errors.New("this node waits until the former witness has lost its vote")
+	errNotHolder = errors.New("the other node alone has the newest writes; " +
+		"this node is ready when the witness names it too")
+	errWitnessUnsure      = errors.New("this node has yet to learn that the witness would let it go on alone")
+	errWitnessHasNoVote   = errors.New("this node waits until the witness has its vote")
+	errFormerWitnessVotes = errors.New("this node waits until the former witness has lost its vote")
 )
 
 // pairReadiness is the result of the checks whether this node could go on alone.
 type pairReadiness struct {
-	turn  chan struct{}         // cap 1: held during a check, so that results are stored in order
-	waits atomic.Pointer[error] // why the node is not ready; nil = it is
+	checking chan struct{}         // cap 1: a lock that is held during a check, so that results are stored in order
+	obstacle atomic.Pointer[error] // why the node is not ready; nil if it is ready
 
 	// For a node without a register; see formerWitnessWaits.
-	asking      atomic.Bool // a question to the cell leader is under way
+	asking      atomic.Bool // a request to the cell leader is in flight
 	olderLeader atomic.Bool // the cell leader has a release that never removes a former witness
 }
 
 // connectWitness prepares the node for a cell with a witness. It is called before raft runs.
 func (n *Node) connectWitness() {
-	n.pair.turn = make(chan struct{}, 1)
+	n.pair.checking = make(chan struct{}, 1)
 	n.transport.Handle(wire.KindWitness, n.answerWitness)
 	if n.opts.Witness == nil {
 		return
 	}
 	unsure := errWitnessUnsure
-	n.pair.waits.Store(&unsure)
+	n.pair.obstacle.Store(&unsure)
 	n.opts.Witness.Connect(func() (local witness.Local) {
 		root := n.root.Load()
 		local.Applied = witness.Position{Term: root.Term(), Index: root.Index()}
@@ -66,7 +67,8 @@ func (n *Node) connectWitness() {
 	})
 }
 
-// answerWitness tells another node how this one stands with the witness.
+// answerWitness tells another node whether this node has a register, and whether the witness serves
+// it.
 func (n *Node) answerWitness(context.Context, transport.PeerInfo, []byte) ([]byte, error) {
 	if n.opts.Witness == nil {
 		return []byte{0}, nil
@@ -91,32 +93,33 @@ func (n *Node) answerWitness(context.Context, transport.PeerInfo, []byte) ([]byt
 	return []byte{byte(report)}, nil
 }
 
-// WitnessWaits returns why the witness keeps this node from being ready, or nil. A node that was ready
-// stays so when its register fails. It stops being ready when the other node goes on alone.
+// WitnessWaits returns why the witness keeps this node from being ready, or nil. A node that was
+// ready stays so when its register fails. It stops being ready when the other node goes on alone.
 func (n *Node) WitnessWaits() error {
 	if n.opts.Witness == nil {
 		return n.formerWitnessWaits()
 	}
-	why := n.pair.waits.Load()
+	why := n.pair.obstacle.Load()
 	if why == nil {
 		return nil
 	}
 	id, others := witness.In(n.Servers(), n.server)
 	pair, fourth := len(others) == 1, id != "" && len(others) > 1
-	if !pair && !fourth || !n.votes() {
+	if !pair && !fourth || !n.isVoter() {
 		return nil
 	}
 	return *why
 }
 
-// formerWitnessWaits is WitnessWaits for a node without a register. Beside three nodes the witness is a
-// fourth voter that does not help this node, so no other node may go until the leader has removed it.
-// No watchWitness runs here, so the rare caller that finds such a witness has the leader asked.
+// formerWitnessWaits is WitnessWaits for a node without a register. Beside three nodes the witness
+// is a fourth voter that does not help this node, so no other node may go until the leader has
+// removed the witness. Such a node does not run watchWitness. So if it finds such a witness, which
+// is rare, it asks the leader in the background.
 func (n *Node) formerWitnessWaits() error {
 	if n.raft.Load() == nil {
 		return nil
 	}
-	if id, others := witness.In(n.Servers(), n.server); id == "" || len(others) < 2 || !n.votes() {
+	if id, others := witness.In(n.Servers(), n.server); id == "" || len(others) < 2 || !n.isVoter() {
 		return nil
 	}
 	leader, _ := n.Leader()
@@ -130,13 +133,14 @@ func (n *Node) formerWitnessWaits() error {
 	if n.pair.olderLeader.Load() {
 		return nil
 	}
-	return errWitnessStays
+	return errFormerWitnessVotes
 }
 
-// votes reports whether this node is a voter.
-func (n *Node) votes() bool { return slices.Contains(n.Voters(), n.server) }
+// isVoter reports whether this node is a voter.
+func (n *Node) isVoter() bool { return slices.Contains(n.Voters(), n.server) }
 
-// AwaitWitness waits until the witness would let this node go on alone, if the cell has or gets one.
+// AwaitWitness waits until the witness would let this node go on alone, if the cell has or gets
+// one.
 func (n *Node) AwaitWitness(ctx context.Context) error {
 	if id, _ := witness.In(n.Servers(), n.server); id == "" && n.opts.Witness == nil {
 		return nil
@@ -147,7 +151,7 @@ func (n *Node) AwaitWitness(ctx context.Context) error {
 		if err == nil {
 			return nil
 		}
-		if why == nil || ctx.Err() == nil { // a check that was cut short tells less than the one before
+		if why == nil || ctx.Err() == nil { // keep the earlier error if ctx cut this check short
 			why = err
 		}
 		if ended := n.Pause(ctx, n.recheckPause(began)); ended != nil {
@@ -158,21 +162,22 @@ func (n *Node) AwaitWitness(ctx context.Context) error {
 
 // recheckPause returns the pause before the next check of a node that has waited since began.
 func (n *Node) recheckPause(began time.Time) time.Duration {
-	return min(max(time.Since(began)/4, n.opts.HeartbeatTimeout/4), recheckMax)
+	return min(max(time.Since(began)/4, n.opts.HeartbeatTimeout/4), recheckPauseMax)
 }
 
-// watchWitness keeps WitnessWaits up to date until the node stops. While another node leads, it also
-// looks at the register now and then. Otherwise a fault would show only when the leader is lost.
+// watchWitness keeps WitnessWaits up to date until the node stops. While another node leads, it
+// also checks the register now and then. Otherwise a fault of the register would show only when the
+// leader is lost.
 func (n *Node) watchWitness() {
-	looked, began := time.Now(), time.Now()
+	checkedAt, began := time.Now(), time.Now()
 	for {
 		leader, changed := n.Leader()
 		id, _ := witness.In(n.Servers(), n.server)
-		if id != "" && leader != "" && leader != n.server && time.Since(looked) >= registerLook {
-			_ = n.opts.Witness.Look(n.Life(), id, n.server, 0) // its View has the error
-			looked = time.Now()
+		if id != "" && leader != "" && leader != n.server && time.Since(checkedAt) >= registerCheckInterval {
+			_ = n.opts.Witness.Look(n.Life(), id, n.server, 0) // Witness.View keeps the error
+			checkedAt = time.Now()
 		}
-		wait := min(5*n.opts.HeartbeatTimeout, registerLook)
+		wait := min(5*n.opts.HeartbeatTimeout, registerCheckInterval)
 		if n.checkWitness(n.Life(), false) == nil {
 			began = time.Now()
 		} else {
@@ -191,19 +196,19 @@ func (n *Node) watchWitness() {
 	}
 }
 
-// checkWitness returns why the other node of a pair may not go yet, or nil, and updates WitnessWaits.
-// With fresh it asks the register even if nothing seems to have changed.
+// checkWitness returns why the other node of a pair may not go yet, or nil, and updates
+// WitnessWaits. With fresh it asks the register even if nothing seems to have changed.
 func (n *Node) checkWitness(ctx context.Context, fresh bool) error {
 	select {
-	case n.pair.turn <- struct{}{}:
-		defer func() { <-n.pair.turn }()
+	case n.pair.checking <- struct{}{}:
+		defer func() { <-n.pair.checking }()
 	case <-ctx.Done():
 		return errWitnessUnsure
 	}
-	if !n.votes() {
-		return nil // the result that is stored counts when the node gets a vote
+	if !n.isVoter() {
+		return nil // the stored result applies again when the node gets a vote
 	}
-	waited := n.pair.waits.Load() != nil
+	waited := n.pair.obstacle.Load() != nil
 	leader, _ := n.Leader()
 	if _, err := n.Age(); err != nil {
 		leader = "" // this node has not caught up since its start, and may not know the cell's level
@@ -211,15 +216,16 @@ func (n *Node) checkWitness(ctx context.Context, fresh bool) error {
 	err := n.findWitnessObstacle(ctx, leader, fresh || waited)
 	switch {
 	case err == nil:
-		n.pair.waits.Store(nil)
-	case n.opts.Witness == nil, ctx.Err() != nil: // nobody would check again, or the check was cut short
+		n.pair.obstacle.Store(nil)
+	case n.opts.Witness == nil, ctx.Err() != nil: // store nothing: no later check would clear it, or ctx cut it short
 	case waited, leader == "", errors.Is(err, errNotHolder):
-		n.pair.waits.Store(&err)
+		n.pair.obstacle.Store(&err)
 	}
 	return err
 }
 
-// findWitnessObstacle does the work of checkWitness.
+// findWitnessObstacle returns why the witness keeps this node from being ready, or nil. It stores
+// nothing.
 func (n *Node) findWitnessObstacle(ctx context.Context, leader raft.ServerID, fresh bool) error {
 	v := n.opts.Witness
 	id, others := witness.In(n.Servers(), n.server)
@@ -235,9 +241,9 @@ func (n *Node) findWitnessObstacle(ctx context.Context, leader raft.ServerID, fr
 	case pair && !expected && !needed:
 		return nil
 	case leader == n.server && expected && !v.View().Down():
-		return errWitnessLate
+		return errWitnessHasNoVote
 	case leader == n.server && fourth && v == nil:
-		return errWitnessStays
+		return errFormerWitnessVotes
 	case leader == n.server:
 		return nil
 	}
@@ -248,11 +254,11 @@ func (n *Node) findWitnessObstacle(ctx context.Context, leader raft.ServerID, fr
 	case err != nil && !older:
 		return errWitnessUnsure
 	case fourth && !older && (v == nil || !report.Has(wire.WitnessSet)):
-		return errWitnessStays // a fourth voter helps only nodes that have its register
+		return errFormerWitnessVotes // a fourth voter helps only nodes that have its register
 	case fourth && report.Has(wire.WitnessAlone):
 		return errNotHolder // without the leader, two nodes of four voters would be left
 	case expected && works:
-		return errWitnessLate
+		return errWitnessHasNoVote
 	case !needed:
 		return nil
 	case report.Has(wire.WitnessAlone):
@@ -263,8 +269,9 @@ func (n *Node) findWitnessObstacle(ctx context.Context, leader raft.ServerID, fr
 	return n.checkHolder(ctx, id, fresh, !works && !older)
 }
 
-// checkHolder returns nil if the register names this follower and takes its writes. With excused, the
-// cell leader has no help from a register either, and a register that fails is no obstacle.
+// checkHolder returns nil if the register names this follower as a holder and takes its writes.
+// excused means that the cell leader has no working register either. Then a register that fails is
+// no obstacle.
 func (n *Node) checkHolder(ctx context.Context, id raft.ServerID, fresh, excused bool) error {
 	v := n.opts.Witness
 	view := v.View()

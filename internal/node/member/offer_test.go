@@ -9,9 +9,9 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// The cell leader has taken a write from its queue and is held up. Meanwhile another node leads, a client caches the entry
-// there, and the first node leads again. The write must not be executed before that client has dropped the entry, or its
-// lease is over.
+// The cell leader has taken a write from its queue and is held up. Meanwhile another node leads, a
+// client caches the entry there, and the first node leads again. The write must not be executed
+// before that client has dropped the entry, or its lease is over.
 func TestWriteTakenUnderEarlierLeadership(t *testing.T) {
 	inThree(t, func(t *testing.T, nodes []*Node, a *Node) {
 		newCaller(t, a).set(t, "/f", []byte("old"))
@@ -38,13 +38,13 @@ func TestWriteTakenUnderEarlierLeadership(t *testing.T) {
 	})
 }
 
-// setLater gives a function that sets an entry as a goroutine of n's proposer does that took the command now, and was not
-// run until then. It reports whether the command was executed.
+// setLater gives a function that sets an entry as a goroutine of n's proposer does that took the
+// command now, and was not run until then. It reports whether the command was executed.
 func setLater(n *Node, path, value string) func() bool {
 	term := n.proposer.route().term
 	return func() bool {
 		x := &proposal{raw: command.Append(nil, &command.Command{Kind: command.KindSet, Path: path, Data: []byte(value)}), wake: make(chan struct{}, 1)}
-		n.proposer.apply(&batch{props: []*proposal{x}, taken: 1, commands: 1, bytes: int64(len(x.raw))}, term)
+		n.proposer.applyBatch(&batch{proposals: []*proposal{x}, taken: 1, commands: 1, bytes: int64(len(x.raw))}, term)
 		<-x.wake
 		return x.status == wire.Applied && x.result.Code == command.OK
 	}

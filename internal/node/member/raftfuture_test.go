@@ -23,8 +23,8 @@ func (f slowFSM) Apply(*raft.Log) any {
 func (slowFSM) Snapshot() (raft.FSMSnapshot, error) { return nil, errors.New("none") }
 func (slowFSM) Restore(io.ReadCloser) error         { return nil }
 
-// Entries that are committed and wait for raft's FSM goroutine when raft is shut down are answered by nobody. Without
-// promise, those who wait for them do so for ever.
+// Entries that are committed and wait for raft's FSM goroutine when raft is shut down are answered
+// by nobody. Without promise, those who wait for them do so for ever.
 func TestForgottenFutures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fsm := slowFSM{make(chan struct{}, 1), make(chan struct{})}
