@@ -6,22 +6,22 @@ import (
 	"time"
 )
 
-// purpose is why a node asks the register. Each purpose has its own backoff, so that a register
-// that failed while nobody needed it is asked at once when a node is lost.
+// purpose is the reason why a node calls the register. Each purpose has its own backoff. So a
+// register that failed while nobody needed it is called at once when a node is lost.
 type purpose int
 
 const (
-	toGoOn  purpose = iota // the cell stands still until the register answers
-	toCheck                // the cell works
-	toFound                // the cell has no witness; one attempt makes about ten requests
-	purposes
+	toGoAlone purpose = iota // to continue alone: the cell stands still until the register answers
+	toCheck                  // to check or update the register while the cell works
+	toFound                  // to create a witness; one attempt makes about ten requests
+	purposeCount
 )
 
 // pauseMax is the longest pause between two attempts, for each purpose.
-var pauseMax = [purposes]time.Duration{
-	toGoOn:  5 * time.Second,
-	toCheck: 10 * time.Second,
-	toFound: 30 * time.Second,
+var pauseMax = [purposeCount]time.Duration{
+	toGoAlone: 5 * time.Second,
+	toCheck:   10 * time.Second,
+	toFound:   30 * time.Second,
 }
 
 const (
@@ -29,29 +29,29 @@ const (
 	retryAfterMax = 5 * time.Minute // the longest pause that a store may ask for
 )
 
-// backoff spaces out attempts that fail. The pause is a quarter of the time since the first failure,
-// so an outage of the store seems at most a quarter longer than it was.
+// backoff spaces out attempts that fail. The pause is a quarter of the time since the first
+// failure, so an outage of the store seems at most a quarter longer than it was.
 type backoff struct {
-	failures int       // in a row
-	first    time.Time // when the first of them was
-	next     time.Time // no attempt is made before this time
-	err      error     // of the last one
+	failures     int       // failed attempts in a row
+	firstFailure time.Time // when the first attempt of this outage failed
+	notBefore    time.Time // no attempt is made before this time
+	err          error     // the error of the last attempt
 }
 
-// fail notes an attempt that has just failed.
-func (b *backoff) fail(err error, longest time.Duration) {
+// recordFailure records an attempt that has just failed. The pause after it is at most longest.
+func (b *backoff) recordFailure(err error, longest time.Duration) {
 	now := time.Now()
-	if b.failures == 0 || now.Sub(b.next) > time.Minute { // nobody has asked for long: this is a new outage
-		*b = backoff{first: now}
+	if b.failures == 0 || now.Sub(b.notBefore) > time.Minute { // after a long time without attempts, this is a new outage
+		*b = backoff{firstFailure: now}
 	}
 	b.failures++
-	b.next, b.err = now, err
+	b.notBefore, b.err = now, err
 	if b.failures > freeRetries {
-		b.next = now.Add(min(now.Sub(b.first)/4, longest))
+		b.notBefore = now.Add(min(now.Sub(b.firstFailure)/4, longest))
 	}
 }
 
-// retryAfter returns how long the store has asked to be left alone, or 0.
+// retryAfter returns the pause that the store has asked for in err, or 0.
 func retryAfter(err error) time.Duration {
 	var throttled interface{ RetryAfter() time.Duration }
 	if !errors.As(err, &throttled) {
@@ -63,21 +63,22 @@ func retryAfter(err error) time.Duration {
 // requestTimeMin is how long a request to a fast store may take before it counts as lost.
 const requestTimeMin = time.Second
 
-// patience is how long one kind of request may take. It follows the store's speed: a lost request
-// costs little time, and a slow store still gets to answer. The zero value is requestTimeMin.
-type patience time.Duration
+// adaptiveTimeout is the timeout of one kind of request. It follows the store's speed, so that a
+// lost request costs little time and a slow store still gets to answer. The zero value means
+// requestTimeMin.
+type adaptiveTimeout time.Duration
 
-// limit calls request with a context that ends when the patience does.
-func (p *patience) limit(ctx context.Context, request func(context.Context) error) error {
+// runRequest calls request under the timeout, and adapts the timeout to how long the request took.
+func (p *adaptiveTimeout) runRequest(ctx context.Context, request func(context.Context) error) error {
 	allowed, began := max(time.Duration(*p), requestTimeMin), time.Now()
 	bounded, cancel := context.WithTimeout(ctx, allowed)
 	defer cancel()
 	err := request(bounded)
 	switch took := time.Since(began); {
 	case err == nil:
-		*p = patience(min(4*took, callTime))
+		*p = adaptiveTimeout(min(4*took, attemptTimeout))
 	case took >= allowed && ctx.Err() == nil:
-		*p = patience(min(2*allowed, callTime))
+		*p = adaptiveTimeout(min(2*allowed, attemptTimeout))
 	}
 	return err
 }

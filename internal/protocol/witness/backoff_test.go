@@ -49,8 +49,8 @@ func repeat(d time.Duration, f func() error) time.Duration {
 	return time.Since(began)
 }
 
-// A store that refuses is asked less and less often. A node that must go on alone does not wait for the
-// pause of the routine checks, and notices the end of a long outage within 5 s.
+// A store that refuses is asked less and less often. A node that must go on alone does not wait for
+// the pause of the routine checks, and notices the end of a long outage within 5 s.
 func TestBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, id, _, _ := found(t)
@@ -74,7 +74,7 @@ func TestBackoff(t *testing.T) {
 			}
 		}
 		m.err = nil
-		if took := repeat(time.Minute, claim); took > pauseMax[toGoOn]+time.Second {
+		if took := repeat(time.Minute, claim); took > pauseMax[toGoAlone]+time.Second {
 			t.Errorf("the end of the outage was noticed after %v", took)
 		}
 	})

@@ -1,71 +1,83 @@
-// Package witness lets a register vote in place of a third machine. A register is a small value with compare-and-swap, such as an object in
-// a store, a ConfigMap or a database row. The package has the rules that the two nodes follow, and makes the calls to the register.
+// Package witness lets a register vote in place of a third machine. A register is a small value
+// with compare-and-swap, such as an object in a store, a ConfigMap or a database row. The package
+// has the rules that the two nodes follow, and makes the calls to the register.
 //
 // # The protocol
 //
-// To raft the witness is an ordinary voter, but it stores no log. The register has a term and the holders: the nodes that have every entry
-// that the witness has acknowledged. Usually both nodes are holders. Before a node continues alone, it writes this into the register. From
-// then on the witness acknowledges what that node has, and votes for no other.
+// To raft the witness is an ordinary voter, but it stores no log. The register has a term and the
+// holders: the nodes that have every entry that the witness has acknowledged. Usually both nodes
+// are holders. Before a node continues alone, it writes this into the register. From then on the
+// witness acknowledges what that node has, and votes for no other.
 //
-//	step                           allowed if                                        written     from then on the witness
-//	X wants the vote of term T     X is a holder, and the register's term is lower   T, {X}      has voted for X
-//	                               (or the register already says T, {X})
-//	X leads T, Y is silent         the register's term is not higher                 T, {X}      acknowledges what X has
-//	X leads T, Y is back           the same, and Y has an entry of T and all that    T, {X, Y}   acknowledges what Y has
-//	                               the witness acknowledged while X was alone
+//   - X wants the vote of term T. X must be a holder and the register's term must be lower, or the
+//     register must already say T, {X}. X writes T, {X}, and then has the witness's vote.
+//   - X leads T, and Y is silent. The register's term must not be higher. X writes T, {X}. From
+//     then on the witness acknowledges what X has.
+//   - X leads T, and Y is back. The register's term must not be higher. Y must have an entry of T,
+//     and all that the witness acknowledged while X was alone. X writes T, {X, Y}. From then on the
+//     witness acknowledges what Y has.
 //
-// [Seen], [Position], [Progress] and [Grant] implement these rules, and internal/test/robust/witness checks them with an exhaustive search.
+// [Seen], [Position], [Progress] and [Grant] implement these rules, and
+// internal/test/robust/witness checks them with an exhaustive search.
 //
 // # Why it is safe
 //
-// Raft's proof needs a voter to vote for one node per term, to keep what it has acknowledged, and to vote for no node that lacks any of
-// that.
+// Raft's proof needs a voter to vote for one node per term, to keep what it has acknowledged, and
+// to vote for no node that lacks any of that.
 //
-//   - The witness votes for one node per term. A new vote is a Swap that names one holder and a term above all earlier ones. If two nodes
-//     try at the same time, they write against the same version, and one of them fails.
-//   - The node that gets the vote is a holder, so it has what was acknowledged. While X is alone, the witness acknowledges whatever X has.
-//     Otherwise it acknowledges an entry to X only when Y has it, so both nodes have the entry. Raft could commit that entry with X and Y
-//     alone, so this acknowledgement changes only how long raft waits for an answer.
-//   - Y becomes a holder again only when it has an entry of this term. Then its log begins with all that X had at its election, which
-//     includes what was acknowledged in earlier terms. Y must also have what was acknowledged to X alone in this term. X checks this and
-//     stops being alone in one step, so nothing is acknowledged in between. X writes the register afterwards, and is no longer alone even
-//     if the write fails.
-//   - A node is alone only after its own Swap for this very term has certainly succeeded, and never because of a read. After an error the
-//     write may still happen later. So the node writes again, and the newer version makes the late write fail.
+//   - The witness votes for one node per term. A new vote is a Swap that names one holder and a
+//     term above all earlier ones. If two nodes try at the same time, they write against the same
+//     version, and one of them fails.
+//   - The node that gets the vote is a holder, so it has what was acknowledged. While X is alone,
+//     the witness acknowledges whatever X has. Otherwise it acknowledges an entry to X only when Y
+//     has it, so both nodes have the entry. Raft could commit that entry with X and Y alone, so
+//     this acknowledgement changes only how long raft waits for an answer.
+//   - Y becomes a holder again only when it has an entry of this term. Then its log begins with all
+//     that X had at its election, which includes what was acknowledged in earlier terms. Y must
+//     also have what was acknowledged to X alone in this term. X checks this and stops being alone
+//     in one step, so nothing is acknowledged in between. X writes the register afterwards, and is
+//     no longer alone even if the write fails.
+//   - A node is alone only after its own Swap for this very term has certainly succeeded, and never
+//     because of a read. After an error the write may still happen later. So the node writes again,
+//     and the newer version makes the late write fail.
 //
-// A leader's disk may be a moment behind its log (internal/storage, logtail.go). So after a power cut a holder may lack an entry that the
-// witness acknowledged. Nobody was told of that entry: the leader neither executes an entry nor announces its commit before its own disk
-// has it.
+// A leader's disk may be a moment behind its log (internal/storage, logtail.go). So after a power
+// cut a holder may lack an entry that the witness acknowledged. Nobody was told of that entry: the
+// leader neither executes an entry nor announces its commit before its own disk has it.
 //
-// While X is alone, Y cannot be elected, because Y needs the vote of X or of the witness. So X needs no answers from the register, and
-// answers the confirm rounds (the quorum checks of reads) in the witness's name.
+// While X is alone, Y cannot be elected, because Y needs the vote of X or of the witness. So X
+// needs no answers from the register, and answers the confirm rounds (the quorum checks of reads)
+// in the witness's name.
 //
 // # A node that the register does not name
 //
-// When the voters change, the node that can win an election may be no holder yet. So a value with two
-// holders also names an entry of the writer's term that both have (Acked), and a candidate whose log is
-// at least as new counts as a holder. This is Raft's own rule for a voter whose log ends at that entry.
-// Everything that the witness acknowledged to one node alone is at or before the entry. What it
-// acknowledges later, all other voters have too, so no commit depends on it. A value with one holder
-// names no such entry.
+// When the voters change, the node that can win an election may be no holder yet. So a value with
+// two holders also names an entry of the writer's term that both have (Acked), and a candidate
+// whose log is at least as new counts as a holder. This is Raft's own rule for a voter whose log
+// ends at that entry. Everything that the witness acknowledged to one node alone is at or before
+// the entry. What it acknowledges later, all other voters have too, so no commit depends on it. A
+// value with one holder names no such entry.
 //
 // The witness follows the same rules beside three nodes. It is an ordinary fourth voter then.
 //
 // # What it assumes
 //
-// The register never goes back to an earlier value. If it does, both nodes may continue alone: a split brain. A node that has seen a later
-// value notices this, and does not use the register until the cell has made a new witness of it.
+// The register never goes back to an earlier value. If it does, both nodes may continue alone: a
+// split brain. A node that has seen a later value notices this, and does not use the register until
+// the cell has made a new witness of it.
 //
-// No disk is set back or copied, and no node is recovered while the other one runs. Two checks limit the
-// harm if that happens:
+// No disk is set back or copied, and no node is recovered while the other one runs. Two checks
+// limit the harm if that happens:
 //
-//   - Each value names the process that wrote it. A node that is alone reads the register every 10 s, and
-//     is alone no more if another process has named holders.
-//   - Each value names a committed entry, and a candidate with an older log gets no vote. Raft elects no
-//     such candidate anyway, so this refuses no disk that is up to date. The entry is renewed in each term
-//     and every ten minutes; a copy that is newer than that is not noticed.
+//   - Each value names the process that wrote it. A node that is alone reads the register every 10
+//     s, and is alone no more if another process has named holders.
+//   - Each value names a committed entry, and a candidate with an older log gets no vote. Raft
+//     elects no such candidate anyway, so this refuses no disk that is up to date. The entry is
+//     renewed in each term and every ten minutes; a copy that is newer than that is not noticed.
 //
-// A witness has a random name, which is its server id in raft's configuration. A register that was lost or set back becomes a new witness
-// with a new name, and the cell adds it only while both nodes are present. Answers of the old witness do not count for the new one, because
-// a node may have the old one's vote for a term that has not begun. A lost value gives no votes, so a node that is alone stays alone.
+// A witness has a random name, which is its server id in raft's configuration. A register that was
+// lost or set back becomes a new witness with a new name, and the cell adds it only while both
+// nodes are present. Answers of the old witness do not count for the new one, because a node may
+// have the old one's vote for a term that has not begun. A lost value gives no votes, so a node
+// that is alone stays alone.
 package witness

@@ -8,18 +8,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// valueMost bounds what is read of a register.
-const valueMost = 4 << 10
+// valueBytesMax is the size of the largest register value that is decoded.
+const valueBytesMax = 4 << 10
 
-// note is the value in the register. Releases of feature level 5 may know only the fields up to
-// Free, and drop the others when they write. So the zero value of each other field claims nothing.
+// note is the value in the register, as JSON. Releases of feature level 5 may know only the fields
+// up to Free, and drop the others when they write. So the zero value of each other field claims
+// nothing.
 type note struct {
-	Cell    string          // its id
-	Witness raft.ServerID   // by which raft knows it
-	Term    uint64          // of what follows
-	Holders []raft.ServerID // sorted
-	Since   time.Time       // when these became the holders, for people
-	Writes  uint64          // so far, so that no two values are equal
+	Cell    string          // the cell's id
+	Witness raft.ServerID   // the witness's server id in raft's configuration
+	Term    uint64          // the term in which the holders were named
+	Holders []raft.ServerID // the nodes that have all that the witness acknowledged, sorted
+	Since   time.Time       // when the holders last changed; only for display
+	Writes  uint64          // counts the writes, so that no two values are equal
 	Free    bool            // the cell is given up, and another one may take the register
 
 	Writer    string   `json:",omitzero"` // random name of the process that wrote this value
@@ -35,21 +36,21 @@ type Lineage struct {
 	Epoch uint64
 }
 
-// succeeds reports whether l is a later founding of the cell old.
-func (l Lineage) succeeds(old Lineage) bool {
+// isSuccessorOf reports whether l is a later founding of the cell old.
+func (l Lineage) isSuccessorOf(old Lineage) bool {
 	return old != Lineage{} && l.Name == old.Name && l.Epoch > old.Epoch
 }
 
 // parseNote decodes a register's value, and reports whether it is a note.
 func parseNote(value []byte) (n note, ok bool) {
-	if len(value) > valueMost || json.Unmarshal(value, &n) != nil {
+	if len(value) > valueBytesMax || json.Unmarshal(value, &n) != nil {
 		return note{}, false
 	}
 	return n, true
 }
 
-// name writes who the holders are from now on.
-func (n *note) name(term uint64, holders []raft.ServerID) {
+// setHolders names the term and the holders from now on.
+func (n *note) setHolders(term uint64, holders []raft.ServerID) {
 	n.Term, n.Acked = term, Position{}
 	if !slices.Equal(n.Holders, holders) {
 		n.Holders, n.Since = holders, time.Now()
@@ -66,12 +67,12 @@ func (n *note) seenBy(self raft.ServerID, last Position) Seen {
 	}
 }
 
-// outdates reports whether the note proves that a candidate's disk was set back. The candidate asks
-// for term, and its log ends at last. A node that went on alone was in the note's term, or about to
-// stand in it, so it never asks for a lower one.
-func (n *note) outdates(self raft.ServerID, term uint64, last Position) bool {
+// provesOldDisk reports whether the note proves that a candidate's disk was set back. The candidate
+// asks for a vote in term, and its log ends at last. A node that went on alone was in the note's
+// term, or about to stand for it, so it never asks for a lower term.
+func (n *note) provesOldDisk(self raft.ServerID, term uint64, last Position) bool {
 	if !slices.Contains(n.Holders, self) {
-		return false // it gets no vote anyway, unless its log covers Acked
+		return false // the node gets no vote anyway, unless its log covers Acked
 	}
 	return last.Before(n.Committed) || len(n.Holders) == 1 && term < n.Term
 }

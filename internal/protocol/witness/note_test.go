@@ -40,8 +40,8 @@ func vote(t *testing.T, v *Voter, id, self raft.ServerID, term uint64, last Posi
 	return ok
 }
 
-// While nobody is alone, a node that the register does not name gets the vote if its log is new enough.
-// A value of an older release does not tell that.
+// While nobody is alone, a node that the register does not name gets the vote if its log is new
+// enough. A value of an older release does not tell that.
 func TestVoteForUnnamedNode(t *testing.T) {
 	const c = raft.ServerID("c.1")
 	r, id, va, _ := found(t)
@@ -63,8 +63,8 @@ func TestVoteForUnnamedNode(t *testing.T) {
 	}
 }
 
-// A holder gets no vote with a log that lacks a committed entry, or with a term below one in which it
-// was alone. It is not told the register's term.
+// A holder gets no vote with a log that lacks a committed entry, or with a term below one in which
+// it was alone. It is not told the register's term.
 func TestOldDisk(t *testing.T) {
 	r, id, va, _ := found(t)
 	va.Connect(func() Local { return Local{Applied: Position{4, 20}} })

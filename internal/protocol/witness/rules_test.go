@@ -68,7 +68,8 @@ func TestGrant(t *testing.T) {
 	}
 }
 
-// What was acknowledged in a term counts for as long as the term lasts, however often the node is alone in it.
+// What was acknowledged in a term counts for as long as the term lasts, however often the node is
+// alone in it.
 func TestGrantAgain(t *testing.T) {
 	var g Grant
 	g.Begin("witness/1", 5)

@@ -8,25 +8,25 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/register"
 )
 
-// timeoutRegister is a register whose calls return when their ctx ends, even if the user's code does not. Otherwise the leader's term,
-// raft and Close would hang with the register.
+// timeoutRegister is a register whose calls return when their ctx ends, even if the user's code
+// does not. Otherwise the leader's term, raft and Close would hang with the register.
 //
-// A call that goes on is left alone: nobody waits for it, and what it brings counts as a write without an answer. There are no more than
-// callsMost.
+// A call that does not return is abandoned: nobody waits for it, and a Swap counts as a write
+// without an answer. At most callsMax calls run at a time.
 type timeoutRegister struct {
 	register.Register
-	places chan struct{} // holds an element for each call that runs
+	running chan struct{} // a semaphore with an element for each call that runs
 }
 
 const (
-	callsMost = 8                      // as many as register.Prove makes at a time
-	callGrace = 100 * time.Millisecond // for a call to notice that its ctx has ended
+	callsMax  = 8                      // as many calls as register.Prove makes at a time
+	callGrace = 100 * time.Millisecond // how long a call may take to return after its ctx has ended
 )
 
-var errHangs = errors.New("the register does not return when its context ends; correct its Load and Swap")
+var errRegisterHangs = errors.New("the register does not return when its context ends; correct its Load and Swap")
 
 func withTimeout(r register.Register) timeoutRegister {
-	return timeoutRegister{r, make(chan struct{}, callsMost)}
+	return timeoutRegister{r, make(chan struct{}, callsMax)}
 }
 
 func (p timeoutRegister) Load(ctx context.Context) ([]byte, string, error) {
@@ -35,7 +35,7 @@ func (p timeoutRegister) Load(ctx context.Context) ([]byte, string, error) {
 		version string
 		err     error
 	}
-	l, err := call(ctx, p, func() (l loaded) {
+	l, err := callWithTimeout(ctx, p, func() (l loaded) {
 		l.value, l.version, l.err = p.Register.Load(ctx)
 		return l
 	})
@@ -46,23 +46,23 @@ func (p timeoutRegister) Load(ctx context.Context) ([]byte, string, error) {
 }
 
 func (p timeoutRegister) Swap(ctx context.Context, version string, value []byte) error {
-	failed, err := call(ctx, p, func() error { return p.Register.Swap(ctx, version, value) })
+	failed, err := callWithTimeout(ctx, p, func() error { return p.Register.Swap(ctx, version, value) })
 	if err == nil {
 		err = failed
 	}
 	return err
 }
 
-// call gives what f returns, or an error soon after ctx has ended.
-func call[T any](ctx context.Context, p timeoutRegister, f func() T) (got T, err error) {
+// callWithTimeout returns the result of f, or an error soon after ctx has ended.
+func callWithTimeout[T any](ctx context.Context, p timeoutRegister, f func() T) (got T, err error) {
 	select {
-	case p.places <- struct{}{}:
+	case p.running <- struct{}{}:
 	case <-ctx.Done():
-		return got, errHangs
+		return got, errRegisterHangs
 	}
 	done := make(chan T, 1)
 	go func() {
-		defer func() { <-p.places }()
+		defer func() { <-p.running }()
 		done <- f()
 	}()
 	select {
@@ -76,6 +76,6 @@ func call[T any](ctx context.Context, p timeoutRegister, f func() T) (got T, err
 	case got = <-done:
 		return got, nil
 	case <-grace.C:
-		return got, errHangs
+		return got, errRegisterHangs
 	}
 }

@@ -19,26 +19,27 @@ func (d *deaf) Load(ctx context.Context) ([]byte, string, error) {
 	return d.slot.Load(ctx)
 }
 
-// A register that hangs holds up nobody for longer than he wants to wait, however often it is asked.
+// A register that hangs holds up nobody for longer than he wants to wait, however often it is
+// asked.
 func TestRegisterHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &deaf{shut: make(chan struct{})}
 		v := New(d)
-		look := func(patience time.Duration) (took time.Duration, err error) {
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+		look := func(timeout time.Duration) (took time.Duration, err error) {
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
 			defer cancel()
 			start := time.Now()
 			err = v.Look(ctx, "witness/x", a, 0)
 			return time.Since(start), err
 		}
-		for i := range 2 * callsMost {
-			if took, err := look(time.Second); !errors.Is(err, errHangs) || took > time.Second+callGrace {
+		for i := range 2 * callsMax {
+			if took, err := look(time.Second); !errors.Is(err, errRegisterHangs) || took > time.Second+callGrace {
 				t.Errorf("call %d: %v after %v", i, err, took)
 			}
 		}
 		go look(time.Minute)
 		synctest.Wait()
-		if took, err := look(time.Minute); !errors.Is(err, errBusy) || took > turnTime {
+		if took, err := look(time.Minute); !errors.Is(err, errBusy) || took > turnTimeout {
 			t.Errorf("while another one asks: %v after %v", err, took)
 		}
 		close(d.shut)

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -15,20 +14,11 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/register"
 )
 
-// prefix begins the server id of a witness. Those of nodes have a dot in them, and it has none.
-const prefix = "witness/"
-
-// Is reports whether a server is a witness.
-func Is(id raft.ServerID) bool {
-	return strings.HasPrefix(string(id), prefix) && !strings.Contains(string(id), ".")
-}
-
-// Address stands where raft's configuration has that of a node. Nobody can dial it.
-const Address raft.ServerAddress = "witness"
-
 const (
-	callTime = 10 * time.Second // for one call of the register
-	turnTime = time.Second      // to wait for the turn: who does not get it asks again, and finds what was answered meanwhile
+	attemptTimeout = 10 * time.Second // the timeout of one attempt, with all its requests to the register
+	// turnTimeout bounds the wait for Voter.turn. A caller that gives up tries again, and then
+	// finds the answers that came meanwhile.
+	turnTimeout = time.Second
 
 	// writeEvery is how often a node writes although nothing has changed. That proves that it may
 	// write, and records a newer committed entry.
@@ -38,65 +28,72 @@ const (
 )
 
 var (
-	// ErrNoRegister means that a cell has a witness, and this node was opened without Options.Witness.
-	ErrNoRegister = errors.New("the cell has a witness, and this node does not know its register; start it with the Witness of the other node")
-	// ErrOther means that what the register has is of another witness, of another cell, or nothing.
+	// ErrNoRegister means that a cell has a witness, and this node was opened without
+	// Options.Witness.
+	ErrNoRegister = errors.New("the cell has a witness, and this node does not know its register; " +
+		"start it with the Witness of the other node")
+	// ErrOther means that the register's value belongs to another witness or another cell, or is
+	// missing.
 	ErrOther = errors.New("the register has another value than the cell's witness")
 	// ErrTaken means that the register was used for something else before this cell came.
-	ErrTaken = errors.New("the register is another cell's, or has something else in it; give each cell one of its own, or delete the value if that cell is gone")
-	// ErrSetBack means that the register has an older value than it had.
-	ErrSetBack = errors.New("the register was set back to an older value; two nodes could lead the cell by it, so it is not used any more")
+	ErrTaken = errors.New("the register is another cell's, or has something else in it; " +
+		"give each cell one of its own, or delete the value if that cell is gone")
+	// ErrSetBack means that the register has an older value than it had before.
+	ErrSetBack = errors.New("the register was set back to an older value; " +
+		"two nodes could lead the cell by it, so it is not used any more")
 	// ErrOldDisk means that the register knows of entries or terms that this node had and has lost.
-	ErrOldDisk = errors.New("the disk of this node is an older copy, which lacks what the register has seen; start the other node")
+	ErrOldDisk = errors.New("the disk of this node is an older copy, which lacks what the register has seen; " +
+		"start the other node")
 )
 
-// Voter is the witness as one node knows it. It is safe for concurrent use.
+// Voter is one node's side of the witness: it calls the register, and remembers the answers. It is
+// safe for concurrent use.
 type Voter struct {
 	register timeoutRegister
-	turn     chan struct{} // cap 1: held by who asks the register
-	writer   string        // names this process in what it writes
+	turn     chan struct{} // cap 1: a lock that is held while the register is called
+	writer   string        // a random name of this process, in the values that it writes
 	local    func() Local
 
-	// With turn held.
-	id     raft.ServerID // the witness of which writes is
-	writes uint64        // the newest value that was seen
-	broken bool          // it was set back
-	proved bool          // the register has shown that it compares before it replaces
-	doubt  bool          // a write has no answer, and may be done until another one is
+	// turn guards the following fields, down to throttled.
+	seenWitness  raft.ServerID // the witness that the newest value named
+	seenWrites   uint64        // the Writes counter of the newest value that was seen
+	setBack      bool          // the register was set back to an older value
+	swapProved   bool          // the register has shown that it compares before it replaces
+	writeInDoubt bool          // a write had no answer, and may still happen until another succeeds
 
-	loadTime, swapTime patience
-	backoffs           [purposes]backoff
-	throttled          backoff // by the store's own word, for all purposes
+	loadTimeout, swapTimeout adaptiveTimeout
+	backoffs                 [purposeCount]backoff
+	throttled                backoff // the pause that the store has asked for, for all purposes
 
 	mu struct {
 		sync.Mutex
 		grant   Grant
-		newer   uint64        // the register's term, when it was in the way
+		newer   uint64        // the register's term, when that last made it refuse this node
 		both    uint64        // the term for which the register is known to name both nodes
-		changed chan struct{} // closed when something of this has changed; nil = nobody waits
+		changed chan struct{} // closed when the grant or the view changes; nil if nobody waits
 		view    View
 	}
 }
 
 // Local is what a node knows of its cell when it writes the register.
 type Local struct {
-	Applied  Position // the last entry that it has applied
+	Applied  Position // the last entry that the node has applied
 	Diskless Lineage  // zero if the members have disks
 }
 
 // View is what a node knows of the register.
 type View struct {
-	Witness raft.ServerID   // that the last answer named
-	Holders []raft.ServerID // who has everything that the witness has acknowledged, by the last answer
-	Since   time.Time       // since when, by the clock of the node that wrote it
+	Witness raft.ServerID   // the witness that the last answer named
+	Holders []raft.ServerID // the nodes that have all that the witness acknowledged, by the last answer
+	Since   time.Time       // when the holders last changed, by the clock of the writer
 	Answer  time.Time       // when the register answered last; zero = never
-	Wrote   time.Time       // when it took a write of this process last; zero = never
-	Err     error           // why it has not answered since, or cannot be used
-	Failing time.Time       // since when there is such an error
-	SetBack time.Time       // when it was noticed last that the register has an older value than it had
+	Wrote   time.Time       // when the register last took a write of this process; zero = never
+	Err     error           // why the last attempt failed; nil if it succeeded
+	Failing time.Time       // since when attempts have failed
+	SetBack time.Time       // when the register was last found to be set back
 }
 
-// Alone gives the node that alone has everything, "" if both do or nobody knows.
+// Alone returns the only holder, or "" if both nodes are holders or nothing is known.
 func (v View) Alone() raft.ServerID {
 	if len(v.Holders) == 1 {
 		return v.Holders[0]
@@ -113,7 +110,7 @@ func (v View) Serves(id, self raft.ServerID) bool {
 	return v.Witness == id && v.Err == nil && !v.Wrote.IsZero() && slices.Contains(v.Holders, self)
 }
 
-// New makes one; a nil register gives nil.
+// New returns a Voter that uses the register r, or nil if r is nil.
 func New(r register.Register) *Voter {
 	if r == nil {
 		return nil
@@ -126,38 +123,42 @@ func New(r register.Register) *Voter {
 	}
 }
 
-// Connect gives the Voter its node. It is called before the register is asked. local must not block.
+// Connect tells the Voter how to learn of its node. Call it before the register is used. local must
+// not block.
 func (v *Voter) Connect(local func() Local) { v.local = local }
 
-// View gives what is known of the register.
+// View returns what this node knows of the register.
 func (v *Voter) View() View {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.mu.view
 }
 
-// Lost reports whether the register has something else than this witness, so that the cell needs a new one.
+// Lost reports whether the register's value was lost, replaced or set back, so that the cell needs
+// a new witness.
 func (v *Voter) Lost() bool {
 	err := v.View().Err
 	return errors.Is(err, ErrOther) || errors.Is(err, ErrSetBack)
 }
 
-// Alone reports whether this node goes on alone in a term: nobody else leads, or can, before it says that the other is back.
+// Alone reports whether this node goes on alone in a term. No other node leads then, or can be
+// elected, until this node names it as a holder again.
 func (v *Voter) Alone(id raft.ServerID, term uint64) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.mu.grant.In(id, term)
 }
 
-// Both reports whether the register is known to name these two nodes, to the leader of a term.
+// Both reports whether this node, as the leader of a term, knows that the register names these two
+// holders.
 func (v *Voter) Both(id raft.ServerID, term uint64, holders []raft.ServerID) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.mu.both == term && v.mu.view.Witness == id && slices.Equal(v.mu.view.Holders, holders)
 }
 
-// Newer gives the term of the register if that is why this node, which leads term, cannot go on alone, and else 0. Only a new election
-// helps then.
+// Newer returns the register's term if that is why this node, which leads term, cannot go on alone,
+// and otherwise 0. Only a new election helps then.
 func (v *Voter) Newer(term uint64) uint64 {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -167,57 +168,61 @@ func (v *Voter) Newer(term uint64) uint64 {
 	return 0
 }
 
-// Changed is closed when what this node knows of the register changes.
+// Changed returns a channel that is closed when this node's knowledge of the register changes.
 func (v *Voter) Changed() <-chan struct{} {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.next()
+	return v.changedChan()
 }
 
-// next is called with mu held.
-func (v *Voter) next() <-chan struct{} {
+// changedChan returns the channel that the next change closes. The caller holds v.mu.
+func (v *Voter) changedChan() <-chan struct{} {
 	if v.mu.changed == nil {
 		v.mu.changed = make(chan struct{})
 	}
 	return v.mu.changed
 }
 
-// Acknowledge reports whether the witness acknowledges everything up to index to this node, which leads the term. match is what the
-// other node has. If not, changed is closed when the answer may be another one for a reason that is not match.
+// Acknowledge reports whether the witness acknowledges everything up to index to this node, which
+// leads the term. match is the last index that the other node has. If ok is false, changed is
+// closed when the answer may differ for the same match.
 func (v *Voter) Acknowledge(id raft.ServerID, term, index, match uint64) (ok bool, changed <-chan struct{}) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.mu.grant.Acknowledges(id, term, index, match) {
 		return true, nil
 	}
-	return false, v.next()
+	return false, v.changedChan()
 }
 
-// Freeze has the witness acknowledge nothing more to this node alone, so that the other one gets to have all that it did, or lets it go on.
+// Freeze with on makes the witness acknowledge nothing more to this node alone, so that the other
+// node can catch up. Without on it ends that.
 func (v *Voter) Freeze(on bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.mu.grant.Frozen = on
-	v.change()
+	v.notifyChanged()
 }
 
-// Admit lets a frozen witness acknowledge the entries up to index. The other node must get them too.
+// Admit lets a frozen witness acknowledge the entries up to index. The other node must get them
+// too.
 func (v *Voter) Admit(index uint64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.mu.grant.Acked = max(v.mu.grant.Acked, index)
-	v.change()
+	v.notifyChanged()
 }
 
-// Shared reports whether the other node has all that the witness has acknowledged to this one, which leads term.
+// Shared reports whether the other node has everything that the witness has acknowledged to this
+// node, which leads term.
 func (v *Voter) Shared(id raft.ServerID, term uint64, p Progress) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.mu.grant.Shared(id, term, p)
 }
 
-// change is called with mu held.
-func (v *Voter) change() {
+// notifyChanged wakes the goroutines that wait for a change. The caller holds v.mu.
+func (v *Voter) notifyChanged() {
 	if v.mu.changed != nil {
 		close(v.mu.changed)
 		v.mu.changed = nil
@@ -226,41 +231,41 @@ func (v *Voter) change() {
 
 var errBusy = errors.New("the register is being asked")
 
-// ask has f ask the register when its turn comes. During a pause after failures it asks nothing, and
-// returns the last error.
-func (v *Voter) ask(ctx context.Context, why purpose, f func(context.Context) error) error {
-	patience := time.NewTimer(turnTime)
-	defer patience.Stop()
+// runAttempt calls f, which uses the register, with v.turn held. During a backoff it does not call
+// f, and returns the last error.
+func (v *Voter) runAttempt(ctx context.Context, why purpose, f func(context.Context) error) error {
+	timer := time.NewTimer(turnTimeout)
+	defer timer.Stop()
 	select {
 	case v.turn <- struct{}{}:
-	case <-patience.C:
+	case <-timer.C:
 		return errBusy
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	defer func() { <-v.turn }()
 	for _, b := range []*backoff{&v.throttled, &v.backoffs[why]} {
-		if time.Now().Before(b.next) {
+		if time.Now().Before(b.notBefore) {
 			return b.err
 		}
 	}
-	bounded, cancel := context.WithTimeout(ctx, callTime)
+	bounded, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	err := f(bounded)
-	if ctx.Err() == nil { // else it is this node that gave up
-		v.noteOutcome(why, err)
+	if ctx.Err() == nil { // otherwise the caller gave up, which is no fault of the register
+		v.recordOutcome(why, err)
 	}
 	return err
 }
 
-// noteOutcome records how an attempt has ended. It is called with turn held.
-func (v *Voter) noteOutcome(why purpose, err error) {
+// recordOutcome records how an attempt has ended. The caller holds v.turn.
+func (v *Voter) recordOutcome(why purpose, err error) {
 	now := time.Now()
 	if err == nil {
 		v.backoffs[why] = backoff{}
 	} else {
-		v.backoffs[why].fail(err, pauseMax[why])
-		v.throttled = backoff{next: now.Add(retryAfter(err)), err: err}
+		v.backoffs[why].recordFailure(err, pauseMax[why])
+		v.throttled = backoff{notBefore: now.Add(retryAfter(err)), err: err}
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -271,22 +276,26 @@ func (v *Voter) noteOutcome(why purpose, err error) {
 		view.Failing = now
 	}
 	view.Err = err
-	v.change()
+	v.notifyChanged()
 }
 
 // Vote asks for the witness's vote in a term, for a candidate whose log ends at last. newer is the
-// register's term if the vote is refused. After an error nothing is known, and the caller asks again.
-func (v *Voter) Vote(ctx context.Context, id, self raft.ServerID, term uint64, last Position) (ok bool, newer uint64, err error) {
+// register's term if the vote is refused. After an error nothing is known, and the caller asks
+// again.
+func (v *Voter) Vote(
+	ctx context.Context, id, self raft.ServerID, term uint64, last Position,
+) (ok bool, newer uint64, err error) {
 	return v.goAlone(ctx, id, self, term, func(n *note) (bool, error) {
 		// The node must not learn the register's term: it would ask for the next one.
-		if n.outdates(self, term, last) {
+		if n.provesOldDisk(self, term, last) {
 			return false, ErrOldDisk
 		}
 		return n.seenBy(self, last).Votes(term), nil
 	})
 }
 
-// Claim asks for the witness's acknowledgements, for the leader of a term. Its results are those of Vote.
+// Claim asks for the witness's acknowledgements, for the leader of a term. Its results are those of
+// Vote.
 func (v *Voter) Claim(ctx context.Context, id, self raft.ServerID, term uint64) (ok bool, newer uint64, err error) {
 	v.mu.Lock()
 	v.mu.both = 0 // from now on the other node must not be told that it is a holder
@@ -297,16 +306,18 @@ func (v *Voter) Claim(ctx context.Context, id, self raft.ServerID, term uint64) 
 }
 
 // goAlone writes that this node goes on alone in a term, if the register's value allows it.
-func (v *Voter) goAlone(ctx context.Context, id, self raft.ServerID, term uint64, allows func(*note) (bool, error)) (ok bool, newer uint64, err error) {
+func (v *Voter) goAlone(
+	ctx context.Context, id, self raft.ServerID, term uint64, allows func(*note) (bool, error),
+) (ok bool, newer uint64, err error) {
 	if v.Alone(id, term) {
 		return true, 0, nil
 	}
-	err = v.ask(ctx, toGoOn, func(ctx context.Context) error {
+	err = v.runAttempt(ctx, toGoAlone, func(ctx context.Context) error {
 		ok = v.Alone(id, term) // an attempt that had its turn meanwhile may have succeeded
 		if ok {
 			return nil
 		}
-		n, version, err := v.load(ctx, id, 0)
+		n, version, err := v.loadNote(ctx, id, 0)
 		if err != nil {
 			return err
 		}
@@ -315,77 +326,84 @@ func (v *Voter) goAlone(ctx context.Context, id, self raft.ServerID, term uint64
 			return err
 		}
 		if !allowed {
-			newer = v.behind(n.Term)
+			newer = v.recordNewerTerm(n.Term)
 			return nil
 		}
-		v.forget()
-		n.name(term, []raft.ServerID{self})
-		if err := v.swap(ctx, version, n); err != nil {
+		v.dropGrant()
+		n.setHolders(term, []raft.ServerID{self})
+		if err := v.writeNote(ctx, version, n); err != nil {
 			return err
 		}
 		v.mu.Lock()
 		defer v.mu.Unlock()
 		v.mu.grant.Begin(id, term)
-		v.change()
+		v.notifyChanged()
 		ok = true
 		return nil
 	})
 	return ok, newer, err
 }
 
-// behind notes that the register's term is in the way.
-func (v *Voter) behind(newer uint64) uint64 {
+// recordNewerTerm records and returns the register's term, which has made it refuse this node.
+func (v *Voter) recordNewerTerm(newer uint64) uint64 {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.mu.newer = newer
-	v.change()
+	v.notifyChanged()
 	return newer
 }
 
-// forget ends what the register has said, before it is written to.
-func (v *Voter) forget() {
+// dropGrant makes this node stop being alone, and forget that both nodes are holders. It is called
+// before the register is written.
+func (v *Voter) dropGrant() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.mu.grant.Alone, v.mu.both = false, 0
-	v.change()
+	v.notifyChanged()
 }
 
-// share is forget, but only if the other node has all that the witness has acknowledged: both at once, so that nothing is acknowledged
-// between them.
-func (v *Voter) share(id raft.ServerID, term uint64, p Progress) bool {
+// dropGrantIfShared is dropGrant if the other node has everything that the witness has
+// acknowledged, and reports whether it has. It checks and drops in one step, so that nothing is
+// acknowledged in between.
+func (v *Voter) dropGrantIfShared(id raft.ServerID, term uint64, p Progress) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if !v.mu.grant.Shared(id, term, p) {
 		return false
 	}
 	v.mu.grant.Alone, v.mu.both = false, 0
-	v.change()
+	v.notifyChanged()
 	return true
 }
 
-// Release notes that both holders have what the witness has acknowledged, unless the register says so already, or the other one has not:
-// p is how far it is. Before anything is written this node stops being alone, whatever becomes of the write. newer is as in Claim: somebody
-// had the witness's vote for a term that has not come, and only a new term can release that.
-func (v *Voter) Release(ctx context.Context, id raft.ServerID, term uint64, holders []raft.ServerID, p Progress) (newer uint64, err error) {
-	err = v.ask(ctx, toCheck, func(ctx context.Context) error {
-		n, version, err := v.load(ctx, id, term)
+// Release writes that both holders have everything that the witness has acknowledged. It does
+// nothing if the other node, whose progress is p, lacks some of that. This node stops being alone
+// before the write, whatever its outcome.
+//
+// newer is as in Claim. If it is not 0, a node had the witness's vote for a term that has not
+// begun, and only the leader of a new term can release the register.
+func (v *Voter) Release(
+	ctx context.Context, id raft.ServerID, term uint64, holders []raft.ServerID, p Progress,
+) (newer uint64, err error) {
+	err = v.runAttempt(ctx, toCheck, func(ctx context.Context) error {
+		n, version, err := v.loadNote(ctx, id, term)
 		if err != nil {
 			return err
 		}
 		if !(Seen{Term: n.Term}).Follows(term) {
-			newer = v.behind(n.Term)
+			newer = v.recordNewerTerm(n.Term)
 			return nil
 		}
-		if !v.share(id, term, p) {
+		if !v.dropGrantIfShared(id, term, p) {
 			return nil
 		}
-		if v.doubt || !slices.Equal(n.Holders, holders) {
-			n.name(term, holders)
+		if v.writeInDoubt || !slices.Equal(n.Holders, holders) {
+			n.setHolders(term, holders)
 			n.Acked = Position{Term: term, Index: p.Own}
-			err = v.swap(ctx, version, n)
-		} else if v.writeDue(&n) || n.Acked == (Position{}) {
+			err = v.writeNote(ctx, version, n)
+		} else if v.isWriteDue(&n) || n.Acked == (Position{}) {
 			n.Acked = Position{Term: term, Index: p.Own}
-			err = v.rewrite(ctx, version, n)
+			err = v.refreshNote(ctx, version, n)
 		}
 		if err != nil {
 			return err
@@ -398,74 +416,78 @@ func (v *Voter) Release(ctx context.Context, id raft.ServerID, term uint64, hold
 	return newer, err
 }
 
-// Look asks the register whether it is there and has what it had. leads is the term that this node
-// leads, or 0. If the node is a holder, it also finds out now and then whether it may write.
+// Look checks that the register answers and still has the witness's value. leads is the term that
+// this node leads, or 0. If the node is a holder, Look also checks now and then that it may write.
 func (v *Voter) Look(ctx context.Context, id, self raft.ServerID, leads uint64) error {
-	return v.ask(ctx, toCheck, func(ctx context.Context) error {
-		n, version, err := v.load(ctx, id, leads)
+	return v.runAttempt(ctx, toCheck, func(ctx context.Context) error {
+		n, version, err := v.loadNote(ctx, id, leads)
 		if err != nil {
 			return err
 		}
-		// The value of a node that is alone names the process that wrote it, so nobody else writes it.
+		// The value of a node that is alone names the process that wrote it, so nobody else writes
+		// it.
 		mayWrite := len(n.Holders) > 1 && slices.Contains(n.Holders, self) || v.Alone(id, leads)
-		if mayWrite && (v.doubt || v.writeDue(&n)) {
-			return v.rewrite(ctx, version, n)
+		if mayWrite && (v.writeInDoubt || v.isWriteDue(&n)) {
+			return v.refreshNote(ctx, version, n)
 		}
 		return nil
 	})
 }
 
-// writeDue reports whether a value that is right should be written again: this process has not
+// isWriteDue reports whether a value that is right should be written again: this process has not
 // written for long, or a later term has committed an entry.
-func (v *Voter) writeDue(n *note) bool {
+func (v *Voter) isWriteDue(n *note) bool {
 	return time.Since(v.View().Wrote) >= writeEvery || n.Committed.Term < v.local().Applied.Term
 }
 
-// rewrite writes a value with the same term and holders. Both nodes do this, and it is no failure
-// of the register if the other one was first.
-func (v *Voter) rewrite(ctx context.Context, version string, n note) error {
-	doubt := v.doubt
-	err := v.swap(ctx, version, n)
+// refreshNote writes a value with the same term and holders. Both nodes do this, so it is no
+// failure of the register if the other node was first.
+func (v *Voter) refreshNote(ctx context.Context, version string, n note) error {
+	doubt := v.writeInDoubt
+	err := v.writeNote(ctx, version, n)
 	if err == nil || retryAfter(err) > 0 {
 		return err
 	}
-	_, now, unread := v.read(ctx)
+	_, now, unread := v.readValue(ctx)
 	if unread != nil || now == version {
 		return err
 	}
-	v.doubt = doubt // the version has changed, so this write cannot be done later
+	v.writeInDoubt = doubt // the version has changed, so this write cannot happen later
 	return nil
 }
 
-// Found makes a new witness of the register, for the leader of a term. Both holders have its log up to
-// the entry shared, which is of this term. raft does not know the witness yet.
-func (v *Voter) Found(ctx context.Context, cell string, term, shared uint64, holders []raft.ServerID) (id raft.ServerID, err error) {
-	err = v.ask(ctx, toFound, func(ctx context.Context) error {
-		v.forget()
-		b, version, err := v.read(ctx)
+// Found makes a new witness of the register, for the leader of a term. Both holders have its log up
+// to the entry shared, which is of this term. raft does not know the witness yet.
+func (v *Voter) Found(
+	ctx context.Context, cell string, term, shared uint64, holders []raft.ServerID,
+) (id raft.ServerID, err error) {
+	err = v.runAttempt(ctx, toFound, func(ctx context.Context) error {
+		v.dropGrant()
+		b, version, err := v.readValue(ctx)
 		if err != nil {
 			return err
 		}
 		n, ok := parseNote(b)
-		ours := n.Cell == cell || v.local().Diskless.succeeds(n.Diskless)
+		ours := n.Cell == cell || v.local().Diskless.isSuccessorOf(n.Diskless)
 		if len(b) > 0 && (!ok || !ours && !n.Free) {
 			return ErrTaken
 		}
-		if !v.proved {
-			if version, err = v.prove(ctx, version, &n); err != nil {
+		if !v.swapProved {
+			version, err = v.proveSwap(ctx, version, &n)
+			if err != nil {
 				return err
 			}
 		}
 		n = note{
 			Cell:    cell,
-			Witness: raft.ServerID(prefix + rand.Text()),
+			Witness: raft.ServerID(idPrefix + rand.Text()),
 			Term:    term,
 			Holders: holders,
 			Since:   time.Now(),
 			Writes:  n.Writes,
 			Acked:   Position{Term: term, Index: shared},
 		}
-		if err := v.swap(ctx, version, n); err != nil {
+		if err := v.writeNote(ctx, version, n); err != nil {
 			return err
 		}
 		id = n.Witness
@@ -474,35 +496,36 @@ func (v *Voter) Found(ctx context.Context, cell string, term, shared uint64, hol
 	return id, err
 }
 
-// prove finds out whether the register compares before it replaces, and leaves it with a value of no witness. n becomes that value.
-// Its requests may take all of callTime: a write that is given up would pass for a refused one.
-func (v *Voter) prove(ctx context.Context, version string, n *note) (now string, err error) {
+// proveSwap checks that the register compares before it replaces. It leaves a value that names no
+// witness, stores that value in n, and returns its version. Its requests may take all of
+// attemptTimeout, because a write that is given up would look like a refused one.
+func (v *Voter) proveSwap(ctx context.Context, version string, n *note) (now string, err error) {
 	next := note{Cell: n.Cell, Free: true, Writes: n.Writes}
 	if err := register.Prove(ctx, v.register, version, func() []byte {
 		next.Writes++
-		b, _ := json.Marshal(next) // numbers and strings
+		b, _ := json.Marshal(next) // cannot fail for numbers and strings
 		return b
 	}); err != nil {
 		return "", err
 	}
 	_, now, err = v.register.Load(ctx)
-	v.proved, *n = err == nil, next
+	v.swapProved, *n = err == nil, next
 	return now, err
 }
 
-// read returns the register's value as it is. It is called with turn held.
-func (v *Voter) read(ctx context.Context) (value []byte, version string, err error) {
-	err = v.loadTime.limit(ctx, func(ctx context.Context) (err error) {
+// readValue returns the register's value, without checks. The caller holds v.turn.
+func (v *Voter) readValue(ctx context.Context) (value []byte, version string, err error) {
+	err = v.loadTimeout.runRequest(ctx, func(ctx context.Context) (err error) {
 		value, version, err = v.register.Load(ctx)
 		return err
 	})
 	return value, version, err
 }
 
-// load returns the register's value if it is that of the witness id, and may be trusted. leads is the
-// term that this node leads, or 0. It is called with turn held.
-func (v *Voter) load(ctx context.Context, id raft.ServerID, leads uint64) (n note, version string, err error) {
-	b, version, err := v.read(ctx)
+// loadNote returns the register's value if that belongs to the witness id and may be trusted. leads
+// is the term that this node leads, or 0. The caller holds v.turn.
+func (v *Voter) loadNote(ctx context.Context, id raft.ServerID, leads uint64) (n note, version string, err error) {
+	b, version, err := v.readValue(ctx)
 	if err != nil {
 		return n, "", err
 	}
@@ -513,37 +536,37 @@ func (v *Voter) load(ctx context.Context, id raft.ServerID, leads uint64) (n not
 		return n, "", ErrOther
 	}
 	// Nobody else writes for a term that this node leads, or for an earlier one.
-	if v.id == id && (v.broken || n.Writes < v.writes) || overruled && n.Term <= leads {
-		v.wasSetBack()
-		v.forget()
+	if v.seenWitness == id && (v.setBack || n.Writes < v.seenWrites) || overruled && n.Term <= leads {
+		v.recordSetBack()
+		v.dropGrant()
 		return n, "", ErrSetBack
 	}
-	v.saw(n)
+	v.recordNote(n)
 	return n, version, nil
 }
 
-// endAlone ends the grant of this node, because another process has written the register. It reports
-// whether the node was alone in term.
+// endAlone ends the grant of this node, because another process has written the register. It
+// reports whether the node was alone in term.
 func (v *Voter) endAlone(id raft.ServerID, term uint64) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	alone := v.mu.grant.In(id, term)
 	v.mu.grant.Alone = false
-	v.change()
+	v.notifyChanged()
 	return alone
 }
 
-// wasSetBack is called with turn held.
-func (v *Voter) wasSetBack() {
+// recordSetBack records that the register was set back. The caller holds v.turn.
+func (v *Voter) recordSetBack() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if !v.broken {
-		v.broken, v.mu.view.SetBack = true, time.Now()
+	if !v.setBack {
+		v.setBack, v.mu.view.SetBack = true, time.Now()
 	}
 }
 
-// swap writes n, with what this node knows of its cell. It is called with turn held.
-func (v *Voter) swap(ctx context.Context, version string, n note) error {
+// writeNote writes n, together with what this node knows of its cell. The caller holds v.turn.
+func (v *Voter) writeNote(ctx context.Context, version string, n note) error {
 	local := v.local()
 	n.Writes++
 	n.Writer, n.Diskless = v.writer, local.Diskless
@@ -554,45 +577,23 @@ func (v *Voter) swap(ctx context.Context, version string, n note) error {
 	if err != nil {
 		return err
 	}
-	err = v.swapTime.limit(ctx, func(ctx context.Context) error { return v.register.Swap(ctx, version, b) })
-	v.doubt = err != nil
+	err = v.swapTimeout.runRequest(ctx, func(ctx context.Context) error { return v.register.Swap(ctx, version, b) })
+	v.writeInDoubt = err != nil
 	if err != nil {
 		return err
 	}
-	v.saw(n)
+	v.recordNote(n)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.mu.view.Wrote = time.Now()
 	return nil
 }
 
-// saw notes what the register has. Called with turn held.
-func (v *Voter) saw(n note) {
-	v.id, v.writes, v.broken = n.Witness, n.Writes, false
+// recordNote records the register's present value. The caller holds v.turn.
+func (v *Voter) recordNote(n note) {
+	v.seenWitness, v.seenWrites, v.setBack = n.Witness, n.Writes, false
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	view := &v.mu.view
 	view.Witness, view.Holders, view.Since = n.Witness, n.Holders, n.Since
 }
-
-// In gives the witness of a configuration, "" if there is none, and the voters beside it and a node.
-func In(c raft.Configuration, self raft.ServerID) (id raft.ServerID, others []raft.ServerID) {
-	for _, s := range c.Servers {
-		switch {
-		case Is(s.ID):
-			id = s.ID
-		case s.Suffrage == raft.Voter && s.ID != self:
-			others = append(others, s.ID)
-		}
-	}
-	return id, others
-}
-
-// Nodes gives a configuration without the witness.
-func Nodes(c raft.Configuration) raft.Configuration {
-	c.Servers = slices.DeleteFunc(slices.Clone(c.Servers), func(s raft.Server) bool { return Is(s.ID) })
-	return c
-}
-
-// Pair returns two nodes in the order in which the register names them.
-func Pair(a, b raft.ServerID) []raft.ServerID { return []raft.ServerID{min(a, b), max(a, b)} }

@@ -210,7 +210,8 @@ func TestVoterSetBack(t *testing.T) {
 	claim(t, va, id, a, 3, false, true)
 }
 
-// A value that was deleted gives nobody a vote. So who is alone stays so, and the next witness knows nothing of it.
+// A value that was deleted gives nobody a vote. So who is alone stays so, and the next witness
+// knows nothing of it.
 func TestVoterLost(t *testing.T) {
 	r, old, va, vb := found(t)
 	claim(t, va, old, a, 2, true, true)
@@ -233,7 +234,7 @@ func TestVoterLost(t *testing.T) {
 // What belongs to somebody else is not written over.
 func TestVoterTaken(t *testing.T) {
 	r, _, va, _ := found(t)
-	for _, value := range [][]byte{r.value, []byte("a letter"), make([]byte, valueMost+1)} {
+	for _, value := range [][]byte{r.value, []byte("a letter"), make([]byte, valueBytesMax+1)} {
 		r.value = value
 		if id, err := va.Found(t.Context(), "another cell", 1, 1, nil); !errors.Is(err, ErrTaken) {
 			t.Errorf("%.20q: %q, %v", value, id, err)
