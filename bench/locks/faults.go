@@ -1,0 +1,107 @@
+//go:build linux
+
+package main
+
+import (
+	"log"
+	"syscall"
+	"time"
+)
+
+// outageTime is how long the faults "outage" and "unreachable" last.
+const outageTime = 30 * time.Second
+
+// fault is one way to disturb a run.
+type fault struct {
+	name string
+	// survivable means that A runs all the time, and reaches the servers whenever B does. If A
+	// loses the lock under such a fault, the loss is needless.
+	survivable  bool
+	proxied     bool // all TCP connections of A pass through a proxy
+	killsLeader bool // a system that elects a leader gets three servers
+	// inject returns when the fault is over, or when a permanent fault is in place.
+	inject func(*run)
+}
+
+func allFaults() []fault {
+	return []fault{
+		{name: "unlock", inject: func(r *run) { r.holder.stop(syscall.SIGTERM) }},
+		{name: "kill", inject: (*run).killHolder},
+		{name: "kill-proxied", proxied: true, inject: (*run).killHolder},
+		{name: "power-off", inject: (*run).powerOffHolder},
+		{name: "cut-off", inject: (*run).cutOffHolder},
+		{name: "pause", inject: (*run).pauseHolder},
+
+		{name: "none", survivable: true, proxied: true, inject: func(*run) {}},
+		{name: "reset", survivable: true, proxied: true, inject: func(r *run) { r.proxy.sever(severWithReset) }},
+		{name: "half-open", survivable: true, proxied: true, inject: func(r *run) { r.proxy.sever(severSilently) }},
+		{name: "restart", survivable: true, inject: func(r *run) { r.restartServers(r.system.stopSignal, 0) }},
+		{name: "failover", survivable: true, killsLeader: true, inject: (*run).killLeader},
+		{name: "outage", survivable: true, inject: func(r *run) { r.restartServers(syscall.SIGKILL, outageTime) }},
+		{name: "unreachable", survivable: true, inject: (*run).cutOffServers},
+	}
+}
+
+func faultNamed(name string) fault {
+	for _, f := range allFaults() {
+		if f.name == name {
+			return f
+		}
+	}
+	log.Fatalf("unknown fault %q", name)
+	return fault{}
+}
+
+func (r *run) killHolder() { r.holder.stop(syscall.SIGKILL) }
+
+// powerOffHolder takes A's link down before it kills A, so that A's kernel can tell nobody.
+func (r *run) powerOffHolder() {
+	r.machines[holderHost].execute("ip", "link", "set", "eth0", "down")
+	r.faultAt = now()
+	r.killHolder()
+}
+
+func (r *run) cutOffHolder() {
+	partition([]string{holderHost}, []string{subnet})
+	r.faultAt = now()
+}
+
+// pauseHolder stops A for 10 s longer than its lease.
+func (r *run) pauseHolder() {
+	r.holder.signal(syscall.SIGSTOP)
+	time.Sleep(r.system.lease + 10*time.Second)
+	r.resumedAt = now()
+	r.holder.signal(syscall.SIGCONT)
+}
+
+// killLeader kills the leader of the servers for good. If there is only one server, killLeader
+// starts it again at once.
+func (r *run) killLeader() {
+	if len(r.servers) == 1 {
+		r.restartServers(syscall.SIGKILL, 0)
+		return
+	}
+	leader := r.servers[r.system.findLeader(r.job)]
+	r.faultAt = now()
+	leader.stop(syscall.SIGKILL)
+}
+
+// cutOffServers separates both A and B from the servers for outageTime.
+func (r *run) cutOffServers() {
+	heal := partition([]string{holderHost, waiterHost}, r.Servers)
+	r.faultAt = now()
+	time.Sleep(outageTime)
+	heal()
+}
+
+// restartServers ends all servers at the same moment, and starts them again after downtime.
+func (r *run) restartServers(signal syscall.Signal, downtime time.Duration) {
+	for _, s := range r.servers {
+		s.signal(signal)
+	}
+	for _, s := range r.servers {
+		<-s.exited
+	}
+	time.Sleep(downtime)
+	r.startServers()
+}

@@ -1,0 +1,115 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"log"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// The client library has no signal for a lost lock. So the holder reads from its connection all the
+// time, and also pings the server.
+const (
+	postgresPingInterval = time.Second
+	postgresPingTimeout  = 5 * time.Second
+)
+
+// postgresKeepalives make the server drop the connection of a silent machine after tunedLease. With
+// the defaults of Linux that takes more than two hours.
+const postgresKeepalives = "tcp_keepalives_idle=4 tcp_keepalives_interval=2 tcp_keepalives_count=4 " +
+	"tcp_user_timeout=12000"
+
+// postgresSystem is PostgreSQL with pg_advisory_lock. The settings apply to the server's side of
+// the connection.
+func postgresSystem(name, settings string) system {
+	return system{
+		name:          name,
+		lease:         tunedLease,
+		servers:       1,
+		stopSignal:    syscall.SIGINT, // the "fast" shutdown, which is the default of pg_ctl
+		findServer:    findPostgres,
+		prepareServer: preparePostgres,
+		lock:          func(ctx context.Context, j job) (grant, error) { return lockPostgres(ctx, j, settings) },
+	}
+}
+
+// findPostgres returns the server's program in the place where Debian installs it.
+func findPostgres() (string, error) {
+	const pattern = "/usr/lib/postgresql/*/bin/postgres"
+	found := must(filepath.Glob(pattern))
+	if len(found) == 0 {
+		return "", errors.New("there is no " + pattern)
+	}
+	return found[len(found)-1], nil
+}
+
+func preparePostgres(j job) []string {
+	binDir := filepath.Dir(must(findPostgres()))
+	asPostgres := func(program string, args ...string) []string { // PostgreSQL refuses to run as root
+		setpriv := []string{"setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"}
+		return append(append(setpriv, filepath.Join(binDir, program)), args...)
+	}
+	if _, err := os.Stat(filepath.Join(j.dataDir(), "PG_VERSION")); err != nil {
+		execute("chown", "postgres:", j.dataDir())
+		execute(asPostgres("initdb", "--no-sync", "--auth=trust", j.dataDir())...)
+		rule := "host all all " + subnet + " trust\n"
+		check(os.WriteFile(filepath.Join(j.dataDir(), "pg_hba.conf"), []byte(rule), 0o600))
+	}
+	return asPostgres("postgres", "-D", j.dataDir(), "-h", j.Host, "-k", "")
+}
+
+func lockPostgres(ctx context.Context, j job, settings string) (grant, error) {
+	conn, err := pgconn.Connect(ctx, "user=postgres port=5432 host="+j.Servers[0]+" "+settings)
+	if err != nil {
+		return grant{}, err
+	}
+	if err := conn.Exec(ctx, "select pg_advisory_lock(1)").Close(); err != nil {
+		conn.Close(ctx)
+		return grant{}, err
+	}
+	holding, stopHolding := context.WithCancel(ctx)
+	closed := make(chan struct{})
+	go func() {
+		defer close(closed)
+		log.Print(watchPostgres(holding, conn))
+		stopHolding()
+		conn.Close(ctx) // the lock ends with the connection
+	}()
+	return grant{
+		belief: func() belief {
+			if holding.Err() != nil {
+				return lost
+			}
+			return held
+		},
+		release: func() {
+			stopHolding()
+			<-closed
+		},
+	}, nil
+}
+
+// watchPostgres returns when ctx ends, the connection breaks, or a ping times out.
+func watchPostgres(ctx context.Context, conn *pgconn.PgConn) error {
+	callWithTimeout := func(call func(context.Context) error, timeout time.Duration) error {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		return call(ctx)
+	}
+	for {
+		err := callWithTimeout(conn.WaitForNotification, postgresPingInterval)
+		if ctx.Err() != nil || !pgconn.Timeout(err) {
+			return err
+		}
+		if err := callWithTimeout(conn.Ping, postgresPingTimeout); err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,90 @@
+//go:build linux
+
+package main
+
+import (
+	"bufio"
+	"fmt"
+	"os"
+	"os/exec"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// process is a program that a run has started, with all its children.
+type process struct {
+	cmd    *exec.Cmd
+	exited chan struct{} // closed when the process has exited
+
+	mu     sync.Mutex
+	events map[string]*event // the events that the process has printed, by name
+}
+
+// event is a line of printEvent.
+type event struct {
+	at    time.Duration
+	token uint64
+}
+
+// startProcess starts a program, and appends its output to the file at logPath.
+func startProcess(args []string, logPath string) *process {
+	logFile := must(os.OpenFile(logPath, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644))
+	cmd := exec.Command(args[0], args[1:]...)
+	cmd.Stderr = logFile
+	// In a PID namespace of its own, the children of the process end with it.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
+	lines := bufio.NewScanner(must(cmd.StdoutPipe()))
+	check(cmd.Start())
+
+	p := &process{cmd: cmd, exited: make(chan struct{}), events: make(map[string]*event)}
+	go func() {
+		defer close(p.exited)
+		defer logFile.Close()
+		for lines.Scan() {
+			fmt.Fprintln(logFile, lines.Text())
+			p.recordEvent(lines.Text())
+		}
+		_ = cmd.Wait() // most processes are killed
+	}()
+	return p
+}
+
+// recordEvent remembers a line of output if it is an event.
+func (p *process) recordEvent(line string) {
+	var e event
+	var name string
+	if _, err := fmt.Sscan(line, &e.at, &name, &e.token); err != nil {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.events[name] = &e
+}
+
+// event returns the event with this name, or nil if the process has not printed it.
+func (p *process) event(name string) *event {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.events[name]
+}
+
+func (p *process) wasGranted() bool { return p.event(eventGranted) != nil }
+
+// isDone reports whether the process has exited or has lost its lock.
+func (p *process) isDone() bool {
+	select {
+	case <-p.exited:
+		return true
+	default:
+		return p.event(eventLost) != nil
+	}
+}
+
+func (p *process) signal(s syscall.Signal) { check(p.cmd.Process.Signal(s)) }
+
+// stop sends a signal, and waits until the process has exited.
+func (p *process) stop(s syscall.Signal) {
+	p.signal(s)
+	<-p.exited
+}

@@ -1,0 +1,149 @@
+//go:build linux
+
+package main
+
+import (
+	"encoding/json"
+	"log"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+)
+
+const (
+	startTimeout    = 90 * time.Second  // how long A may take to get the lock at the start
+	settleTime      = 5 * time.Second   // the least time between B's start and the fault
+	handOverTimeout = 120 * time.Second // how long B may take to get the lock after a fault that removes A
+	aftermathTime   = 10 * time.Second  // how long the run watches A after B's grant, or B after A's unlock
+)
+
+// run is one system under one fault, once.
+type run struct {
+	job
+	system   system
+	fault    fault
+	machines map[string]machine // by IP address
+	proxy    *proxy             // nil unless the fault is proxied
+
+	servers []*process // in the order of job.Servers
+	holder  *process   // A
+	waiter  *process   // B
+
+	faultAt   time.Duration // when the fault began
+	resumedAt time.Duration // when A was resumed after a pause, or 0
+}
+
+// runOnce performs a run, and prints its result.
+func runOnce(j job) {
+	if os.Getpid() != 1 {
+		log.Fatal("a run changes the network, so only the program itself starts one, in new namespaces")
+	}
+	r := &run{
+		job:      j,
+		system:   systemNamed(j.System),
+		fault:    faultNamed(j.Fault),
+		machines: make(map[string]machine),
+	}
+	r.createMachines()
+	r.startServers()
+	r.startClients()
+	r.faultAt = now()
+	r.fault.inject(r)
+	check(json.NewEncoder(os.Stdout).Encode(r.observe()))
+}
+
+// createMachines makes this namespace a router, and connects A, B and each server to it.
+func (r *run) createMachines() {
+	count := r.system.servers
+	if r.fault.killsLeader && r.system.findLeader != nil {
+		count = 3
+	}
+	for i := range count {
+		r.Servers = append(r.Servers, serverHost(i))
+	}
+	check(syscall.Mount("shm", "/dev/shm", "tmpfs", 0, "")) // a killed PostgreSQL leaves files there
+	check(os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0))
+	for _, host := range append([]string{holderHost, waiterHost}, r.Servers...) {
+		r.machines[host] = newMachine(host)
+	}
+	if r.fault.proxied {
+		r.proxy = startProxy()
+	}
+}
+
+func (r *run) startServers() {
+	r.servers = nil
+	for _, host := range r.Servers {
+		r.servers = append(r.servers, r.startOn(host, r.system.prepareServer))
+	}
+}
+
+// startClients returns when A holds the lock, B waits for it, and the moment for the fault has
+// come.
+func (r *run) startClients() {
+	r.holder = r.startOn(holderHost, func(j job) []string { return j.command(roleHolder) })
+	if !waitUntil(startTimeout, r.holder.wasGranted) {
+		log.Fatal("A does not get the lock")
+	}
+	r.waiter = r.startOn(waiterHost, func(j job) []string { return j.command(roleWaiter) })
+	renewalInterval := r.system.lease / 3
+	time.Sleep(settleTime + time.Duration(r.Phase*float64(renewalInterval)))
+
+	if r.system.holderLeads && r.system.findLeader(r.job) >= 0 {
+		log.Fatal("the cell leader has changed before the fault")
+	}
+	if r.waiter.wasGranted() || r.holder.isDone() || r.waiter.isDone() {
+		log.Fatal("the lock has moved before the fault")
+	}
+}
+
+// startOn starts a program on a machine. command returns the program's command line.
+func (r *run) startOn(host string, command func(job) []string) *process {
+	j := r.job
+	j.Host = host
+	check(os.MkdirAll(j.dataDir(), 0o755))
+	return startProcess(r.machines[host].command(command(j)...), filepath.Join(j.Dir, host+".log"))
+}
+
+// observe watches A and B after the fault.
+func (r *run) observe() result {
+	timeout := handOverTimeout
+	if r.fault.survivable {
+		timeout = r.system.lease*3/2 + 15*time.Second
+	}
+	if waitUntil(timeout, r.waiter.wasGranted) {
+		waitUntil(aftermathTime, r.holder.isDone) // A may still believe that it holds the lock
+	}
+
+	samples := must(os.ReadFile(filepath.Join(r.Dir, samplesFile)))
+	res := evaluate(observation{
+		samples:     parseSamples(string(samples)),
+		holderGrant: r.holder.event(eventGranted),
+		waiterGrant: r.waiter.event(eventGranted),
+		faultAt:     r.faultAt,
+		resumedAt:   r.resumedAt,
+		endAt:       now(),
+	})
+	res.System, res.Fault, res.Run = r.System, r.Fault, filepath.Base(r.Dir)
+
+	// That A has kept the lock means something only if B was still waiting for it.
+	if !r.waiter.wasGranted() && !r.holder.isDone() {
+		r.holder.signal(syscall.SIGTERM)
+		res.Stuck = !waitUntil(aftermathTime, r.waiter.wasGranted)
+	}
+	return res
+}
+
+// waitUntil polls condition, and reports whether it became true within timeout. Events carry their
+// own time, so the interval of polling does not enter the results.
+func waitUntil(timeout time.Duration, condition func() bool) bool {
+	deadline := now() + timeout
+	for !condition() {
+		if now() > deadline {
+			return false
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
+	return true
+}

@@ -1,0 +1,58 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"log"
+	"syscall"
+	"time"
+)
+
+// tunedLease is chubby's default lease. The systems whose names end in "-12s" are tuned to it.
+const tunedLease = 12 * time.Second
+
+// system is a lock service together with its client library and their settings.
+type system struct {
+	name        string
+	lease       time.Duration  // configures nothing: it tells the run how long to pause A and to watch
+	servers     int            // the number of processes besides A and B
+	holderLeads bool           // A is itself a server, and leads the others
+	stopSignal  syscall.Signal // the signal that shuts a server down in good order
+
+	// findServer returns the path of the server's program. It is nil if the server is this program.
+	findServer func() (string, error)
+	// prepareServer sets up the data folder of a server if necessary, and returns its command line.
+	prepareServer func(job) []string
+	// findLeader returns the index of the leader in job.Servers, or -1 if A leads. It is nil if the
+	// system elects no leader.
+	findLeader func(job) int
+	// lock creates a client, and waits until the client holds the lock.
+	lock func(context.Context, job) (grant, error)
+}
+
+// allSystems lists the rows of the tables. The file of each system has all its settings.
+func allSystems() []system {
+	var systems []system
+	for _, variant := range chubbyVariants() {
+		systems = append(systems, variant.system())
+	}
+	return append(systems,
+		etcdSystem("etcd", etcdDefaultTTL),
+		etcdSystem("etcd-12s", tunedLease),
+		zooKeeperSystem(),
+		redisSystem(),
+		postgresSystem("postgres", ""),
+		postgresSystem("postgres-12s", postgresKeepalives),
+	)
+}
+
+func systemNamed(name string) system {
+	for _, s := range allSystems() {
+		if s.name == name {
+			return s
+		}
+	}
+	log.Fatalf("unknown system %q", name)
+	return system{}
+}
