@@ -1,3 +1,4 @@
+// Package maps compares the strategies of Options.Map with each other and with a plain map.
 package maps
 
 import (
@@ -164,4 +165,11 @@ func (s *plainStore) delete(path string) {
 	s.mu.Lock()
 	delete(s.m, path)
 	s.mu.Unlock()
+}
+
+func heap() uint64 {
+	runtime.GC()
+	var s runtime.MemStats
+	runtime.ReadMemStats(&s)
+	return s.HeapAlloc
 }
