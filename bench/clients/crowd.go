@@ -22,26 +22,28 @@ import (
 	"github.com/chubbygo/chubby/internal/base/clock"
 )
 
-// crowdArgument makes this program a part of the crowd: addresses follow.
+// crowdArgument, as the first argument, makes this program run a crowd of clients. The second
+// argument lists the members' addresses.
 const crowdArgument = "be-clients"
 
 const (
-	crowdMost = 4000            // clients of one process, with three connections each
-	crowdWait = 2 * time.Minute // for the last client
+	clientsPerProcess = 4000            // the most clients in one process; each has three connections
+	returnTimeout     = 2 * time.Minute // how long a client may take to work again
 )
 
-// secret is that of a cell whose streams are to be secured.
+// secret secures the connections of the cell that -return measures.
 var secret = []byte("a secret for a cell of a benchmark")
 
-// comeBack kills all members at once, while each client has a lock, starts them again, and tells when the clients work again.
-func (d *driver) comeBack(dir string) (err error) {
+// measureReturn kills all members at once while each client holds a lock, starts them again, and
+// prints when the clients work again.
+func (d *driver) measureReturn(dir string) (err error) {
 	var crowd []*process
 	defer func() {
 		for _, p := range crowd {
 			err = errors.Join(err, p.stop())
 		}
 	}()
-	parts := (d.clients + crowdMost - 1) / crowdMost
+	parts := (d.clients + clientsPerProcess - 1) / clientsPerProcess
 	for i := range parts {
 		p, err := startProcess(fmt.Sprint("clients ", i), crowdArgument, strings.Join(d.addrs, ","))
 		if err != nil {
@@ -49,36 +51,39 @@ func (d *driver) comeBack(dir string) (err error) {
 		}
 		crowd = append(crowd, p)
 	}
-	// all asks all processes at once; %d is the number of each.
-	all := func(question string, answer func(i int) []any) error {
-		faults := make([]error, len(crowd))
+	// askAll asks all crowd processes at once. The %d in the question becomes the number of the
+	// process.
+	askAll := func(question string, answer func(i int) []any) error {
+		errs := make([]error, len(crowd))
 		var wg sync.WaitGroup
 		for i, p := range crowd {
-			wg.Go(func() { faults[i] = p.ask(fmt.Sprintf(question, i), answer(i)...) })
+			wg.Go(func() { errs[i] = p.ask(fmt.Sprintf(question, i), answer(i)...) })
 		}
 		wg.Wait()
-		return errors.Join(faults...)
+		return errors.Join(errs...)
 	}
-	done := func(int) []any { return []any{new(bool)} }
+	ignoreAnswer := func(int) []any { return []any{new(bool)} }
 	began := time.Now()
-	if err := all(fmt.Sprintf("open %%d %d", d.clients/parts), done); err != nil {
+	if err := askAll(fmt.Sprintf("open %%d %d", d.clients/parts), ignoreAnswer); err != nil {
 		return err
 	}
-	fmt.Printf("%d clients have a lock each after %v\n", d.clients/parts*parts, time.Since(began).Round(100*time.Millisecond))
+	fmt.Printf("%d clients have a lock each after %v\n",
+		d.clients/parts*parts, time.Since(began).Round(100*time.Millisecond))
 	for _, n := range d.nodes {
 		n.kill()
 	}
-	time.Sleep(time.Second) // what was killed needs a moment to be started again
-	if err := all("call %d", done); err != nil {
+	time.Sleep(time.Second) // a real restart takes a moment too
+	if err := askAll("call %d", ignoreAnswer); err != nil {
 		return err
 	}
-	used := make([]int64, len(crowd))
-	if err := all("cpu %d", func(i int) []any { return []any{&used[i]} }); err != nil {
+	cpuBefore := make([]int64, len(crowd))
+	if err := askAll("cpu %d", func(i int) []any { return []any{&cpuBefore[i]} }); err != nil {
 		return err
 	}
 	began = time.Now()
 	for i, n := range d.nodes {
-		if d.nodes[i], err = startNode(n.id, dir, d.peers); err != nil {
+		d.nodes[i], err = startNode(n.id, dir, d.peers)
+		if err != nil {
 			return err
 		}
 	}
@@ -91,48 +96,52 @@ func (d *driver) comeBack(dir string) (err error) {
 		return err
 	}
 	lists := make([]string, len(crowd))
-	if err := all("back %d", func(i int) []any { return []any{&lists[i]} }); err != nil {
+	if err := askAll("back %d", func(i int) []any { return []any{&lists[i]} }); err != nil {
 		return err
 	}
-	var back []time.Duration
+	var delays []time.Duration
 	for _, at := range strings.Split(strings.Join(lists, ","), ",") {
 		n, err := strconv.ParseInt(at, 10, 64)
 		if err != nil {
 			return err
 		}
-		back = append(back, time.Unix(0, n).Sub(began))
+		delays = append(delays, time.Unix(0, n).Sub(began))
 	}
-	slices.Sort(back)
-	wall := back[len(back)-1]
-	members, clients := time.Duration(0), time.Duration(0)
+	slices.Sort(delays)
+	wall := delays[len(delays)-1]
+	var memberCPU, clientCPU time.Duration
 	for _, n := range d.nodes {
-		c, err := n.cpu()
+		c, err := n.cpuTime()
 		if err != nil {
 			return err
 		}
-		members += c
+		memberCPU += c
 	}
 	for i := range crowd {
 		var now int64
 		if err := crowd[i].ask("cpu 0", &now); err != nil {
 			return err
 		}
-		clients += time.Duration(now - used[i])
+		clientCPU += time.Duration(now - cpuBefore[i])
 	}
-	at := func(share float64) time.Duration {
-		return back[max(int(share*float64(len(back)))-1, 0)].Round(10 * time.Millisecond)
+	quantile := func(share float64) time.Duration {
+		return delays[max(int(share*float64(len(delays)))-1, 0)].Round(10 * time.Millisecond)
 	}
-	fmt.Printf("clients work again: 50 %% after %v, 99 %% after %v, all after %v\n", at(0.5), at(0.99), at(1))
+	fmt.Printf("clients work again: 50 %% after %v, 99 %% after %v, all after %v\n",
+		quantile(0.5), quantile(0.99), quantile(1))
 	if err := d.nodes[0].ask("term", &lastTerm); err != nil {
 		return err
 	}
 	fmt.Printf("%d elections meanwhile\n", lastTerm-firstTerm)
 	half := max(1, runtime.NumCPU()/2)
-	fmt.Printf("processor time until then: members %v, which is %v for a client, and clients %v; each side had %d times %v\n",
-		members.Round(10*time.Millisecond), (members / time.Duration(len(back))).Round(10*time.Microsecond), clients.Round(10*time.Millisecond), half, wall.Round(10*time.Millisecond))
+	perClient := memberCPU / time.Duration(len(delays))
+	fmt.Printf("processor time until then: members %v, which is %v for a client, and clients %v; "+
+		"each side had %d times %v\n",
+		memberCPU.Round(10*time.Millisecond), perClient.Round(10*time.Microsecond),
+		clientCPU.Round(10*time.Millisecond), half, wall.Round(10*time.Millisecond))
 	time.Sleep(20 * time.Second) // more than a lease
-	lost, shaken := make([]int, len(crowd)), make([]int, len(crowd))
-	if err := all("locks %d", func(i int) []any { return []any{&lost[i], &shaken[i]} }); err != nil {
+	lost, inJeopardy := make([]int, len(crowd)), make([]int, len(crowd))
+	if err := askAll("locks %d", func(i int) []any { return []any{&lost[i], &inJeopardy[i]} }); err != nil {
 		return err
 	}
 	sum := func(list []int) (n int) {
@@ -141,171 +150,185 @@ func (d *driver) comeBack(dir string) (err error) {
 		}
 		return n
 	}
-	fmt.Printf("%d sessions lost, %d locks in jeopardy meanwhile\n", sum(lost), sum(shaken))
+	fmt.Printf("%d sessions lost, %d locks in jeopardy meanwhile\n", sum(lost), sum(inJeopardy))
 	return nil
 }
 
-// host is a network in which a client has an address of its own: the whole of 127.0.0.0/8 is this machine.
-type host struct {
+// clientNetwork is the Network and the clock of one client. It dials from an address of its own,
+// which works because all of 127.0.0.0/8 is this machine.
+type clientNetwork struct {
 	ip    net.IP
-	turns turns
+	slots handshakeSlots
 	clock.Clock
 }
 
-// AfterFunc rounds short waits up. A client with a lock looks at its clock 20 times a second, and 10,000 of them would need more than
-// a processor for that alone. Members notice nothing of it.
-func (h host) AfterFunc(d time.Duration, f func()) (stop func() bool) {
+// AfterFunc waits for at least a second. A client with a lock checks its clock 20 times a second,
+// and 10,000 clients would need more than a processor for that alone. The members see no
+// difference.
+func (h clientNetwork) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 	return h.Clock.AfterFunc(max(d, time.Second), f)
 }
 
-func (h host) Listen(ctx context.Context, addr string) (net.Listener, error) {
+func (h clientNetwork) Listen(ctx context.Context, addr string) (net.Listener, error) {
 	return new(net.ListenConfig).Listen(ctx, "tcp", addr)
 }
 
-func (h host) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	c := new(politeConn)
+func (h clientNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	c := new(throttledConn)
 	select {
-	case h.turns.hello <- struct{}{}:
-		c.turn, c.turns = h.turns.hello, h.turns
+	case h.slots.hello <- struct{}{}:
+		c.held, c.slots = h.slots.hello, h.slots
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 	runtime.Gosched()
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: h.ip}}
 	var err error
-	if c.Conn, err = d.DialContext(ctx, "tcp", addr); err != nil {
-		c.yield()
+	c.Conn, err = d.DialContext(ctx, "tcp", addr)
+	if err != nil {
+		c.releaseSlot()
 		return nil, err
 	}
 	return c, nil
 }
 
-// turns let few clients of a process compute their handshakes at a time. On a machine of its own, a client that is connected never waits
-// for the handshakes of others. Here it would wait behind hundreds of them at each step, and its calls would time out.
-type turns struct{ hello, finish chan struct{} }
+// handshakeSlots are two semaphores that limit how many clients of a process compute a TLS
+// handshake at the same time. On a machine of its own, a connected client never waits for the
+// handshakes of other clients. Without the limit it would wait here behind hundreds of them at each
+// step, and its calls would time out.
+type handshakeSlots struct{ hello, finish chan struct{} }
 
-// politeConn takes a turn for each half of a client's handshake: until it has written its hello, and from the member's answer until it
-// has written again. One goroutine makes the handshake.
-type politeConn struct {
+// throttledConn holds a slot during each half of a client's TLS handshake: from the dial until the
+// client writes its hello, and from the member's answer until the client writes again. One
+// goroutine performs the whole handshake.
+type throttledConn struct {
 	net.Conn
-	turns   turns
-	written atomic.Int32
+	slots  handshakeSlots
+	writes atomic.Int32 // the number of calls of Write
 
 	mu   sync.Mutex
-	turn chan struct{} // in which it has an element; nil = none
+	held chan struct{} // the semaphore in which the connection holds a slot, or nil
 }
 
-func (c *politeConn) yield() {
+func (c *throttledConn) releaseSlot() {
 	c.mu.Lock()
-	turn := c.turn
-	c.turn = nil
+	held := c.held
+	c.held = nil
 	c.mu.Unlock()
-	if turn != nil {
-		<-turn
+	if held != nil {
+		<-held
 	}
 }
 
-func (c *politeConn) Read(p []byte) (int, error) {
-	c.yield()
+func (c *throttledConn) Read(p []byte) (int, error) {
+	c.releaseSlot()
 	n, err := c.Conn.Read(p)
-	if n > 0 && c.written.Load() == 1 {
-		c.turns.finish <- struct{}{}
+	if n > 0 && c.writes.Load() == 1 {
+		c.slots.finish <- struct{}{}
 		runtime.Gosched()
 		c.mu.Lock()
-		c.turn = c.turns.finish
+		c.held = c.slots.finish
 		c.mu.Unlock()
 	}
 	return n, err
 }
 
-func (c *politeConn) Write(p []byte) (int, error) {
-	c.written.Add(1)
-	c.yield()
+func (c *throttledConn) Write(p []byte) (int, error) {
+	c.writes.Add(1)
+	c.releaseSlot()
 	return c.Conn.Write(p)
 }
 
-func (c *politeConn) Close() error {
-	c.yield()
+func (c *throttledConn) Close() error {
+	c.releaseSlot()
 	return c.Conn.Close()
 }
 
 // crowd is many clients in one process.
 type crowd struct {
-	addrs   []string
-	clients []*chubby.Client
-	locks   []*chubby.Lock
-	back    []time.Time
-	calls   sync.WaitGroup
-	err     error // of a call that failed
+	addrs    []string
+	clients  []*chubby.Client
+	locks    []*chubby.Lock
+	workedAt []time.Time // when each client's call was answered after the restart
+	calls    sync.WaitGroup
+	err      error // the first error of the clients' calls
 }
 
-func beCrowd(addrs string) error {
+// runCrowd is the main function of a crowd process. It answers the driver's questions until its
+// standard input ends.
+func runCrowd(addrs string) error {
 	debug.SetGCPercent(400)
 	c := &crowd{addrs: strings.Split(addrs, ",")}
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
-		answer, err := c.answer(in.Text())
+		answer, err := c.answerQuestion(in.Text())
 		if err != nil {
 			answer = fmt.Sprint("error ", strings.ReplaceAll(err.Error(), "\n", "; "))
 		}
 		fmt.Println(answer)
 	}
-	return nil // its members are about to end, too: nobody waits for thousands of farewells
+	// The members are about to end too, so closing thousands of clients would only cost time.
+	return nil
 }
 
-func (c *crowd) answer(question string) (answer string, err error) {
+func (c *crowd) answerQuestion(question string) (answer string, err error) {
 	ctx := context.Background()
 	verb, rest, _ := strings.Cut(question, " ")
 	switch verb {
-	case "open": // its number, and how many
+	case "open": // the arguments are the number of this process and the number of its clients
 		var part, n int
 		if _, err := fmt.Sscan(rest, &part, &n); err != nil {
 			return "", err
 		}
-		c.clients, c.locks, c.back = make([]*chubby.Client, n), make([]*chubby.Lock, n), make([]time.Time, n)
-		turns := turns{make(chan struct{}, 8), make(chan struct{}, 8)}
+		c.clients = make([]*chubby.Client, n)
+		c.locks = make([]*chubby.Lock, n)
+		c.workedAt = make([]time.Time, n)
+		slots := handshakeSlots{hello: make(chan struct{}, 8), finish: make(chan struct{}, 8)}
 		return "true", eachIndex(n, func(i int) (err error) {
 			o := chubby.DialOptions{Addrs: c.addrs, Secret: secret}
 			if runtime.GOOS == "linux" {
-				o.Network = host{net.IPv4(127, 1, byte(i/50>>8), byte(i/50)), turns, clock.System()} // as if 50 of them shared a machine
+				ip := net.IPv4(127, 1, byte(i/50>>8), byte(i/50)) // as if 50 clients shared a machine
+				o.Network = clientNetwork{ip: ip, slots: slots, Clock: clock.System()}
 			}
-			if c.clients[i], err = chubby.Dial(ctx, o); err == nil {
+			c.clients[i], err = chubby.Dial(ctx, o)
+			if err == nil {
 				c.locks[i], err = c.clients[i].Lock(ctx, fmt.Sprintf("/crowd/%d/%d", part, i))
 			}
 			return err
 		})
-	case "call": // each client makes one, which ends when it works again
+	case "call": // each client starts a call, which returns when the client works again
 		var once sync.Once
 		for i := range c.clients {
 			c.calls.Go(func() {
-				ctx, cancel := context.WithTimeout(ctx, crowdWait)
+				ctx, cancel := context.WithTimeout(ctx, returnTimeout)
 				defer cancel()
-				if _, err := c.clients[i].Stat(ctx, "/crowd"); !errors.Is(err, chubby.ErrNotFound) { // which is an answer
+				// ErrNotFound is an answer from the cell, so it counts as success.
+				if _, err := c.clients[i].Stat(ctx, "/crowd"); !errors.Is(err, chubby.ErrNotFound) {
 					once.Do(func() { c.err = err })
 				}
-				c.back[i] = time.Now()
+				c.workedAt[i] = time.Now()
 			})
 		}
 		return "true", nil
-	case "back": // when they worked again
+	case "back": // the answer lists when each client worked again
 		c.calls.Wait()
-		list := make([]string, len(c.back))
-		for i, t := range c.back {
+		list := make([]string, len(c.workedAt))
+		for i, t := range c.workedAt {
 			list[i] = strconv.FormatInt(t.UnixNano(), 10)
 		}
 		return strings.Join(list, ","), c.err
 	case "cpu":
-		return strconv.FormatInt(int64(cpu()), 10), nil
-	case "locks": // how many are lost, and how many were in doubt
-		lost, shaken := 0, 0
+		return strconv.FormatInt(int64(cpuTime()), 10), nil
+	case "locks": // the answer is the number of lost locks, and the number of locks in jeopardy
+		lost, inJeopardy := 0, 0
 		for _, l := range c.locks {
 			switch {
 			case l.GoneReason() != nil:
 				lost++
 			case l.Context().Err() != nil:
-				shaken++
+				inJeopardy++
 			}
 		}
-		return fmt.Sprint(lost, shaken), nil
+		return fmt.Sprint(lost, inJeopardy), nil
 	}
 	return "", fmt.Errorf("what is %q?", question)
 }

@@ -34,14 +34,14 @@ import (
 
 func main() {
 	if len(os.Args) == 5 && os.Args[1] == nodeArgument {
-		if err := beNode(os.Args[2], os.Args[3], os.Args[4]); err != nil {
+		if err := runNode(os.Args[2], os.Args[3], os.Args[4]); err != nil {
 			fmt.Fprintln(os.Stderr, "node:", err)
 			os.Exit(1)
 		}
 		return
 	}
 	if len(os.Args) == 3 && os.Args[1] == crowdArgument {
-		if err := beCrowd(os.Args[2]); err != nil {
+		if err := runCrowd(os.Args[2]); err != nil {
 			fmt.Fprintln(os.Stderr, "clients:", err)
 			os.Exit(1)
 		}
@@ -87,7 +87,7 @@ func (d *driver) run(dir string, idle bool) error {
 		return err
 	}
 	if d.back {
-		return d.comeBack(dir)
+		return d.measureReturn(dir)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
 	defer cancel()
@@ -229,7 +229,7 @@ func (d *driver) openCell(dir string) error {
 func (d *driver) changeLeader(ctx context.Context, gone bool) error {
 	for ctx.Err() == nil {
 		for i, n := range d.nodes {
-			if !n.leads() {
+			if !n.isLeader() {
 				continue
 			}
 			if gone {
@@ -249,9 +249,9 @@ func (d *driver) cost(what string) error {
 	time.Sleep(5 * time.Second)
 	var before, taken []time.Duration
 	look := func() (list []time.Duration, err error) {
-		list = append(list, cpu())
+		list = append(list, cpuTime())
 		for _, n := range d.nodes {
-			c, err := n.cpu()
+			c, err := n.cpuTime()
 			if err != nil {
 				return nil, err
 			}
@@ -271,7 +271,7 @@ func (d *driver) cost(what string) error {
 	share := func(i int) float64 { return 100 * (taken[i] - before[i]).Seconds() / time.Since(start).Seconds() }
 	leader, others := 0.0, ""
 	for i, n := range d.nodes {
-		if n.leads() {
+		if n.isLeader() {
 			leader = share(i + 1)
 		} else {
 			others += fmt.Sprintf("%-8.2f", share(i+1))

@@ -19,15 +19,17 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// nodeArgument makes this program a node: ID, directory and peers follow. It reads one question from each line of its
-// standard input, answers with one line, and ends when the input does.
 const (
-	nodeArgument  = "be-a-node"
-	securedSuffix = "+secret" // behind the peers: the cell has one
+	// nodeArgument, as the first argument, makes this program a node. The node's ID, directory and
+	// peers follow.
+	nodeArgument = "be-a-node"
+	// securedSuffix at the end of the list of peers means that the cell has a secret.
+	securedSuffix = "+secret"
 )
 
-// process is one of this program's own, which answers questions: a member of the cell, so that what it costs is known apart, or
-// a part of the crowd.
+// process is a child process that runs this program, as a member of the cell or as a crowd of
+// clients. So its processor time can be measured separately. It reads one question from each line
+// of its standard input, answers with one line, and ends when the input ends.
 type process struct {
 	id      string
 	cmd     *exec.Cmd
@@ -40,7 +42,8 @@ func startNode(id, dir, peers string) (*process, error) {
 	return startProcess(id, nodeArgument, id, filepath.Join(dir, id), peers)
 }
 
-// startProcess starts one. Its stop is due whatever comes.
+// startProcess starts this program with args. The caller must stop the process. With -return, the
+// members and the crowds each get one half of the processors.
 func startProcess(id string, args ...string) (*process, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -49,13 +52,15 @@ func startProcess(id string, args ...string) (*process, error) {
 	args = append([]string{self}, args...)
 	switch half := max(1, runtime.NumCPU()/2); {
 	case args[1] == crowdArgument:
-		args = append([]string{"taskset", "-c", fmt.Sprintf("%d-%d", half, max(half, runtime.NumCPU()-1))}, args...)
-	case strings.HasSuffix(args[len(args)-1], securedSuffix): // a member that the crowd will meet
+		upperHalf := fmt.Sprintf("%d-%d", half, max(half, runtime.NumCPU()-1))
+		args = append([]string{"taskset", "-c", upperHalf}, args...)
+	case strings.HasSuffix(args[len(args)-1], securedSuffix): // only members under -return have a secret
 		args = append([]string{"taskset", "-c", fmt.Sprintf("0-%d", half-1)}, args...)
 	}
 	n := &process{id: id, cmd: exec.Command(args[0], args[1:]...)}
 	n.cmd.Stderr = os.Stderr
-	if n.in, err = n.cmd.StdinPipe(); err != nil {
+	n.in, err = n.cmd.StdinPipe()
+	if err != nil {
 		return nil, err
 	}
 	out, err := n.cmd.StdoutPipe()
@@ -70,8 +75,8 @@ func (n *process) stop() error { return errors.Join(n.in.Close(), n.cmd.Wait()) 
 
 // kill ends the process as a crash does.
 func (n *process) kill() {
-	_ = n.cmd.Process.Kill() // or it has ended by itself
-	_ = n.stop()             // which says that it was killed
+	_ = n.cmd.Process.Kill() // an error means that the process has ended already
+	_ = n.stop()             // the error only says that the process was killed
 }
 
 // ask sends one question, and scans its answer.
@@ -90,19 +95,20 @@ func (n *process) ask(question string, answer ...any) error {
 	return err
 }
 
-// cpu is the processor time that the node has taken.
-func (n *process) cpu() (d time.Duration, err error) {
+// cpuTime asks the child process how much processor time it has used.
+func (n *process) cpuTime() (d time.Duration, err error) {
 	err = n.ask("cpu", (*int64)(&d))
 	return d, err
 }
 
-func (n *process) leads() bool {
+func (n *process) isLeader() bool {
 	var leads bool
 	return n.ask("leads", &leads) == nil && leads
 }
 
-// beNode is what runs in the node's process.
-func beNode(id, dir, peers string) error {
+// runNode is the main function of a member's process. It answers the driver's questions until its
+// standard input ends.
+func runNode(id, dir, peers string) error {
 	peers, secured := strings.CutSuffix(peers, securedSuffix)
 	list := make(map[string]string)
 	for _, p := range strings.Split(peers, ",") {
@@ -119,7 +125,7 @@ func beNode(id, dir, peers string) error {
 	}
 	defer n.Close()
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
-		answer, err := answerTo(n, in.Text())
+		answer, err := answerNodeQuestion(n, in.Text())
 		if err != nil {
 			answer = fmt.Sprint("error ", strings.ReplaceAll(err.Error(), "\n", "; "))
 		}
@@ -128,7 +134,7 @@ func beNode(id, dir, peers string) error {
 	return nil
 }
 
-func answerTo(n *chubby.Node, question string) (answer any, err error) {
+func answerNodeQuestion(n *chubby.Node, question string) (answer any, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	var sessions int
@@ -136,7 +142,7 @@ func answerTo(n *chubby.Node, question string) (answer any, err error) {
 	case "ready":
 		return true, n.WaitReady(ctx)
 	case "cpu":
-		return int64(cpu()), nil
+		return int64(cpuTime()), nil
 	case "term":
 		return n.Status().Term, nil
 	case "leads":
@@ -154,8 +160,8 @@ func answerTo(n *chubby.Node, question string) (answer any, err error) {
 	}
 }
 
-// cpu is the processor time that this process has taken.
-func cpu() time.Duration {
+// cpuTime returns the processor time that this process has used.
+func cpuTime() time.Duration {
 	var r syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &r); err != nil {
 		return 0

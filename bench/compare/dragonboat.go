@@ -19,17 +19,17 @@ import (
 // dragonboatShard is the one Raft group of this cell.
 const dragonboatShard = 1
 
-// dragonboatSystem is one Raft group of dragonboat's, with the state machine that plain raft has here. dragonboat forwards
-// proposals and reads to the leader by itself.
+// dragonboatSystem is one Raft group of dragonboat. It uses the same state machine, mapFSM, as the
+// plain hashicorp/raft system. dragonboat forwards proposals and reads to the leader by itself.
 type dragonboatSystem struct {
 	nodes []*dragonboatNode
 }
 
 type dragonboatNode struct {
 	host    *dragonboat.NodeHost
-	session *client.Session // a NoOP one, for all callers
+	session *client.Session // a no-op session, which all callers share
 	fsm     *mapFSM
-	relay   relay // for locks, whose waiters queue with the leader
+	relay   relay // carries lock requests to the leader, where the waiters queue
 	locks   *lockTable
 }
 
@@ -48,7 +48,7 @@ func openDragonboat(ctx context.Context, dir string) (_ system, err error) {
 	}
 	members := make(map[uint64]dragonboat.Target)
 	for i, addr := range addrs {
-		members[replica(i)] = addr
+		members[replicaID(i)] = addr
 	}
 	var relays []*relay
 	for i, addr := range addrs {
@@ -67,28 +67,28 @@ func openDragonboat(ctx context.Context, dir string) (_ system, err error) {
 	return s, awaitLeader(ctx, func(node int) int { return s.nodes[node].leader() })
 }
 
-// replica is the number that dragonboat has for a node: none is 0.
-func replica(node int) uint64 { return uint64(node + 1) }
+// replicaID returns dragonboat's ID for a node. These IDs start at 1.
+func replicaID(node int) uint64 { return uint64(node + 1) }
 
 func openDragonboatNode(i int, addr, dir string, members map[uint64]dragonboat.Target) (*dragonboatNode, error) {
 	host, err := dragonboat.NewNodeHost(config.NodeHostConfig{
 		NodeHostDir:    dir,
 		RaftAddress:    addr,
-		RTTMillisecond: 1, // the documented value for round trips of less than that
+		RTTMillisecond: 1, // the documented value for round trips below 1 ms
 		Expert:         config.ExpertConfig{LogDBFactory: tan.Factory},
 	})
 	if err != nil {
 		return nil, err
 	}
 	n := &dragonboatNode{host: host, session: host.GetNoOPSession(dragonboatShard), fsm: newMapFSM()}
-	n.locks = newLockTable(n.offer)
+	n.locks = newLockTable(n.propose)
 	if err := host.StartReplica(members, false, func(uint64, uint64) statemachine.IStateMachine {
 		return dragonboatFSM{n.fsm}
 	}, config.Config{
-		ReplicaID:          replica(i),
+		ReplicaID:          replicaID(i),
 		ShardID:            dragonboatShard,
 		CheckQuorum:        true,
-		HeartbeatRTT:       100, // 100 ms and a second, as hashicorp/raft's
+		HeartbeatRTT:       100, // heartbeats every 100 ms and elections after 1 s, as in hashicorp/raft
 		ElectionRTT:        1000,
 		SnapshotEntries:    100_000,
 		CompactionOverhead: 10_000,
@@ -112,7 +112,7 @@ func (s *dragonboatSystem) Leader() int {
 }
 
 func (s *dragonboatSystem) Put(ctx context.Context, node int, key, value string) error {
-	_, err := s.nodes[node].offer(ctx, command{opSet, key, value})
+	_, err := s.nodes[node].propose(ctx, command{opSet, key, value})
 	return err
 }
 
@@ -160,7 +160,7 @@ func (s *dragonboatSystem) Close() error {
 	return errors.Join(errs...)
 }
 
-// leader gives the node that this one takes for the leader, or -1.
+// leader returns the index of the node that n believes to be the leader, or -1.
 func (n *dragonboatNode) leader() int {
 	id, _, known, err := n.host.GetLeaderID(dragonboatShard)
 	if err != nil || !known {
@@ -169,14 +169,15 @@ func (n *dragonboatNode) leader() int {
 	return int(id) - 1
 }
 
-func (n *dragonboatNode) offer(ctx context.Context, c command) (applied bool, err error) {
+func (n *dragonboatNode) propose(ctx context.Context, c command) (applied bool, err error) {
 	ctx, cancel := withDeadline(ctx)
 	defer cancel()
 	r, err := n.host.SyncPropose(ctx, n.session, c.encode())
 	return r.Value != 0, err
 }
 
-// withDeadline gives ctx the deadline that dragonboat insists on. A measurement's has one.
+// withDeadline adds a deadline to ctx if it has none, because dragonboat requires one. The context
+// of a measurement already has a deadline.
 func withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return ctx, func() {}
@@ -184,7 +185,7 @@ func withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, raftTimeout)
 }
 
-// dragonboatFSM is mapFSM as dragonboat wants it.
+// dragonboatFSM adapts mapFSM to dragonboat's interface.
 type dragonboatFSM struct{ m *mapFSM }
 
 func (f dragonboatFSM) Update(e statemachine.Entry) (statemachine.Result, error) {
@@ -194,7 +195,7 @@ func (f dragonboatFSM) Update(e statemachine.Entry) (statemachine.Result, error)
 	return statemachine.Result{}, nil
 }
 
-// Lookup gives the value of a key as a string, or nil.
+// Lookup returns the value of a key as a string, or nil.
 func (f dragonboatFSM) Lookup(key any) (any, error) {
 	if v, ok := f.m.get(key.(string)); ok {
 		return v, nil
@@ -212,7 +213,8 @@ func (f dragonboatFSM) RecoverFromSnapshot(r io.Reader, _ []statemachine.Snapsho
 
 func (f dragonboatFSM) Close() error { return nil }
 
-// dragonboatLog says nothing, as the other systems' logs here, and lets panics be panics.
+// dragonboatLog discards all messages, like the loggers of the other systems here. Panicf still
+// panics.
 type dragonboatLog struct{}
 
 func (dragonboatLog) SetLevel(logger.LogLevel)       {}

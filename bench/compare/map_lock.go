@@ -6,17 +6,18 @@ import (
 	"sync"
 )
 
-// lockTable is the leader's part of the lock that one builds on a replicated map: set if absent, then delete. Waiters
-// queue in its memory, so that they cost the log nothing and do not starve. It has no session and no sequencer.
+// lockTable is the leader's part of a lock on a replicated map: locking sets a key if it is absent,
+// and unlocking deletes the key. Waiters queue in the leader's memory, so they add nothing to the
+// log and do not starve. The lock has no session and no sequencer.
 type lockTable struct {
-	offer func(ctx context.Context, c command) (applied bool, err error)
+	propose func(ctx context.Context, c command) (applied bool, err error)
 
-	mu    sync.Mutex
-	turns map[string]chan struct{} // by path: has room for the one whose turn it is
+	mu     sync.Mutex
+	queues map[string]chan struct{} // by path: a semaphore with one slot, which the holder occupies
 }
 
-func newLockTable(offer func(context.Context, command) (bool, error)) *lockTable {
-	return &lockTable{offer: offer, turns: make(map[string]chan struct{})}
+func newLockTable(propose func(context.Context, command) (bool, error)) *lockTable {
+	return &lockTable{propose: propose, queues: make(map[string]chan struct{})}
 }
 
 func (t *lockTable) handle(ctx context.Context, kind byte, path string) error {
@@ -29,49 +30,50 @@ func (t *lockTable) handle(ctx context.Context, kind byte, path string) error {
 	return fmt.Errorf("request of kind %d", kind)
 }
 
-// turn gives the channel that callers of path queue at, in the order they came: the runtime serves blocked senders so.
-func (t *lockTable) turn(path string) chan struct{} {
+// queueFor returns the semaphore of path. Callers get its slot in the order of their arrival,
+// because the runtime serves blocked senders in that order.
+func (t *lockTable) queueFor(path string) chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	turn, ok := t.turns[path]
+	queue, ok := t.queues[path]
 	if !ok {
-		turn = make(chan struct{}, 1)
-		t.turns[path] = turn
+		queue = make(chan struct{}, 1)
+		t.queues[path] = queue
 	}
-	return turn
+	return queue
 }
 
-// lock waits for its turn and then sets the key. A key set under another leader is not waited for: the measurement fails,
-// as it does without a leader.
+// lock waits in the queue and then sets the key. If the key was set under another leader, lock
+// returns an error and the measurement fails, as it does without a leader.
 func (t *lockTable) lock(ctx context.Context, path string) error {
-	turn := t.turn(path)
+	queue := t.queueFor(path)
 	select {
-	case turn <- struct{}{}:
+	case queue <- struct{}{}:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	won, err := t.offer(ctx, command{opSetNX, path, "held"})
+	won, err := t.propose(ctx, command{opSetNX, path, "held"})
 	if err == nil && !won {
 		err = fmt.Errorf("lock %s: held since another leader", path)
 	}
 	if err != nil {
-		<-turn
+		<-queue
 	}
 	return err
 }
 
 func (t *lockTable) unlock(ctx context.Context, path string) error {
-	if _, err := t.offer(ctx, command{op: opDelete, key: path}); err != nil {
+	if _, err := t.propose(ctx, command{op: opDelete, key: path}); err != nil {
 		return err
 	}
 	select {
-	case <-t.turn(path):
-	default: // Locked under another leader.
+	case <-t.queueFor(path):
+	default: // The lock was taken under another leader.
 	}
 	return nil
 }
 
-// mapLocker asks the leader's lockTable.
+// mapLocker is a locker that sends its requests to the leader's lockTable.
 type mapLocker struct {
 	request func(ctx context.Context, kind byte, body []byte) ([]byte, error)
 	path    string

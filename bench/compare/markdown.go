@@ -8,42 +8,46 @@ import (
 	"time"
 )
 
-// markdown prints the table of bench/README.md: a row for each workload, the medians over the rounds, and what the
-// reference, the first system, has over the best of the others, whose figure is bold; a variant of its own is none. More than 1 is better for the
-// reference in every row, also where the figures are times.
+// markdown prints the table of bench/README.md: a row for each workload, with the medians over the
+// rounds. The first system is the reference. The best of the other systems is bold; variants of the
+// reference do not count as others. The last column is the reference's advantage over that best
+// system. In every row, even in a row of times, more than 1 means that the reference is better.
 func markdown(out io.Writer, rounds [][]sample, workloads []workload, systems []string, fsync time.Duration) {
-	fmt.Fprintf(out, "\n`go -C bench/compare run . -rounds %d`, %s; medians of the rounds, operations per second or p50; a flush took %d µs.\n\n",
+	fmt.Fprintf(out, "\n`go -C bench/compare run . -rounds %d`, %s; "+
+		"medians of the rounds, operations per second or p50; a flush took %d µs.\n\n",
 		len(rounds), time.Now().Format("2 January 2006"), fsync.Microseconds())
 	fmt.Fprint(out, "| |")
 	for _, name := range systems {
-		fmt.Fprintf(out, " %s |", title(name))
+		fmt.Fprintf(out, " %s |", columnTitle(name))
 	}
 	fmt.Fprintln(out, " to the best other |")
 	fmt.Fprintln(out, "|"+strings.Repeat("---|", len(systems)+2))
 	for _, w := range workloads {
 		fmt.Fprintf(out, "| %s |", w.title)
 		var figures []float64
-		best := 0 // none yet: the reference itself
+		best := 0 // 0, the reference, means that no other system has a figure yet
 		for i, name := range systems {
-			f := figure(rounds, w, name)
+			f := medianFigure(rounds, w, name)
 			figures = append(figures, f)
-			if !strings.HasPrefix(name, systems[0]) && !math.IsNaN(f) && (best == 0 || (f < figures[best]) == w.latency) {
+			isOther := !strings.HasPrefix(name, systems[0])
+			if isOther && !math.IsNaN(f) && (best == 0 || (f < figures[best]) == w.latency) {
 				best = i
 			}
 		}
 		for i, f := range figures {
-			text := w.text(f)
+			text := w.formatFigure(f)
 			if i == best && i > 0 {
 				text = "**" + text + "**"
 			}
 			fmt.Fprintf(out, " %s |", text)
 		}
-		fmt.Fprintf(out, " %s |\n", lead(rounds, w, systems[0], systems[best]))
+		fmt.Fprintf(out, " %s |\n", formatAdvantage(rounds, w, systems[0], systems[best]))
 	}
 }
 
-// lead is how many times as good one system is as another: the median of the ratios within each round.
-func lead(rounds [][]sample, w workload, one, other string) string {
+// formatAdvantage formats how many times as good one system is as another. It takes the median of
+// the ratios within each round.
+func formatAdvantage(rounds [][]sample, w workload, one, other string) string {
 	var ratios []float64
 	for _, round := range rounds {
 		a, ok := find(round, one, w.name())
@@ -59,11 +63,11 @@ func lead(rounds [][]sample, w workload, one, other string) string {
 	if len(ratios) == 0 {
 		return "–"
 	}
-	return short(median(ratios))
+	return formatTwoDigits(median(ratios))
 }
 
-// figure is the median of a system's rounds, NaN when all of them failed.
-func figure(rounds [][]sample, w workload, system string) float64 {
+// medianFigure returns the median of a system's rounds, or NaN if all rounds failed.
+func medianFigure(rounds [][]sample, w workload, system string) float64 {
 	var figures []float64
 	for _, round := range rounds {
 		s, ok := find(round, system, w.name())
@@ -78,18 +82,18 @@ func figure(rounds [][]sample, w workload, system string) float64 {
 	return median(figures)
 }
 
-func (w workload) text(figure float64) string {
+func (w workload) formatFigure(figure float64) string {
 	switch {
 	case math.IsNaN(figure):
 		return "–"
 	case w.latency:
-		return short(figure) + " ms"
+		return formatTwoDigits(figure) + " ms"
 	}
 	return thousands(int(math.Round(figure)))
 }
 
-// short gives two digits that count, and all before the point.
-func short(x float64) string {
+// formatTwoDigits formats x with two significant digits, but keeps all digits before the point.
+func formatTwoDigits(x float64) string {
 	if x >= 10 {
 		return fmt.Sprintf("%.0f", x)
 	}
@@ -104,7 +108,7 @@ func thousands(n int) string {
 	return fmt.Sprintf("%s,%03d", thousands(n/1000), n%1000)
 }
 
-func title(system string) string {
+func columnTitle(system string) string {
 	switch system {
 	case "chubby-cached":
 		return "with `CacheBytes`"

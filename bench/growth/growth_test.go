@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// Every crowd comes together, and every call works beside it. What it costs is for a quiet machine to say.
+// The cell grows in every dimension, and every call works at each size. The costs are not checked,
+// because they depend on the machine.
 func TestQuick(t *testing.T) {
 	var out strings.Builder
 	if err := run(t.Context(), &out, "", true, time.Millisecond); err != nil {
@@ -23,7 +24,7 @@ func TestQuick(t *testing.T) {
 func TestReport(t *testing.T) {
 	var out strings.Builder
 	few, many := cost{20 * time.Microsecond, 15 * time.Microsecond, 7000}, cost{90 * time.Microsecond, 15500 * time.Microsecond, 10_000}
-	report(&out, "entries", []int{10, 10_000}, [][]cost{{few, few, few, few}, {few, few, few, many}})
+	printRows(&out, "entries", []int{10, 10_000}, [][]cost{{few, few, few, few}, {few, few, few, many}})
 	want := `| entries: 10 | 20 µs, 15 µs, 7.0 KB | 20 µs, 15 µs, 7.0 KB | 20 µs, 15 µs, 7.0 KB | 20 µs, 15 µs, 7.0 KB | |
 | entries: 10,000 | 20 µs, 15 µs, 7.0 KB | 20 µs, 15 µs, 7.0 KB | 20 µs, 15 µs, 7.0 KB | 90 µs, 15,500 µs, 10 KB | |
 | grown; the logarithm 3.8 times | 1.0, 1.0, 1.0 | 1.0, 1.0, 1.0 | 1.0, 1.0, 1.0 | **4.5**, **1033.3**, 1.4 | |

@@ -67,7 +67,7 @@ func newCell(ctx context.Context, o options, dir string, fault func(error)) (*ce
 		}
 	}
 	if c.register != nil {
-		if err := c.register.waitBoth(ctx); err != nil {
+		if err := c.register.waitForBothNodes(ctx); err != nil {
 			return nil, errors.Join(err, c.stop())
 		}
 	}

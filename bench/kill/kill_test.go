@@ -134,7 +134,7 @@ func TestPeriods(t *testing.T) {
 		"going back":          {[]period{at(2, 1, 10), at(1, 20, 30)}, false},
 		"the same":            {[]period{at(2, 1, 10), at(2, 20, 30)}, false},
 	} {
-		if err := judgePeriods(tt.list); (err == nil) != tt.ok {
+		if err := checkPeriods(tt.list); (err == nil) != tt.ok {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -316,7 +316,7 @@ func disturb(ctx context.Context, o options, c *cell, w *writers, disk *disk, f 
 		}
 		ready := time.Since(restarted)
 		if c.register != nil {
-			if err := c.register.waitBoth(ctx); err != nil {
+			if err := c.register.waitForBothNodes(ctx); err != nil {
 				return nil, err
 			}
 			g.both.add(time.Since(restarted))
@@ -331,7 +331,7 @@ func disturb(ctx context.Context, o options, c *cell, w *writers, disk *disk, f 
 		}
 		sync := disk.take()
 		if c.register != nil {
-			g.calls = append(g.calls, c.register.called(killed, killed.Add(d)))
+			g.calls = append(g.calls, c.register.countCalls(killed, killed.Add(d)))
 		}
 		g.kills++
 		g.sync.add(sync)

@@ -199,7 +199,7 @@ func answer(ctx context.Context, node *chubby.Node, r request) response {
 	case callCheck:
 		err = node.Check(ctx)
 	case callHold:
-		out.Period, err = hold(ctx, node, r.Lease)
+		out.Period, err = holdLock(ctx, node, r.Lease)
 	default:
 		err = fmt.Errorf("no call %q", r.Call)
 	}

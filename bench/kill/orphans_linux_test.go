@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// A node ends when its driver is killed, also one that stands still and so cannot see its input end. The node's log is a
-// pipe, which ends when nobody can write to it any more.
+// A node ends when its driver is killed, also one that stands still and so cannot see its input
+// end. The node's log is a pipe, which ends when nobody can write to it any more.
 func TestNodesEndWithTheirDriver(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")

@@ -14,10 +14,10 @@ import (
 	"time"
 )
 
-// register is the witness of a cell of two nodes: a value that the driver keeps, and that nodes read and replace over HTTP, as they
-// would an object in S3. It answers after a fixed time.
+// register is the witness of a cell of two nodes: a value that the driver keeps, and that nodes
+// read and replace over HTTP, as they would an object in S3. It answers after a fixed time.
 type register struct {
-	takes  time.Duration
+	delay  time.Duration // how long each answer takes
 	server http.Server
 	served sync.WaitGroup
 	port   int
@@ -25,19 +25,19 @@ type register struct {
 	mu struct {
 		sync.Mutex
 		value  []byte
-		writes int         // its version; 0 = there is no value
-		calls  []time.Time // when each came
+		writes int         // the version of the value, or 0 if there is no value
+		calls  []time.Time // when each call arrived
 	}
 }
 
-func newRegister(takes time.Duration) (*register, error) {
-	l, err := net.Listen("tcp4", "0.0.0.0:0") // nodes may have networks of their own
+func newRegister(delay time.Duration) (*register, error) {
+	l, err := net.Listen("tcp4", "0.0.0.0:0") // not only loopback: nodes may run in network namespaces
 	if err != nil {
 		return nil, err
 	}
-	r := &register{takes: takes, port: l.Addr().(*net.TCPAddr).Port}
+	r := &register{delay: delay, port: l.Addr().(*net.TCPAddr).Port}
 	r.server.Handler = r
-	r.served.Go(func() { r.server.Serve(l) }) // until close
+	r.served.Go(func() { r.server.Serve(l) }) // Serve returns when the register is closed
 	return r, nil
 }
 
@@ -46,32 +46,32 @@ func (r *register) close() error {
 	return r.server.Close()
 }
 
-func (r *register) ServeHTTP(w http.ResponseWriter, q *http.Request) {
-	value, err := io.ReadAll(q.Body)
+func (r *register) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	value, err := io.ReadAll(req.Body)
 	if err != nil {
 		return
 	}
-	came := time.Now()
-	time.Sleep(r.takes)
+	arrived := time.Now()
+	time.Sleep(r.delay)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.calls = append(r.mu.calls, came)
+	r.mu.calls = append(r.mu.calls, arrived)
 	tag := strconv.Itoa(r.mu.writes)
 	switch {
-	case q.Method == http.MethodGet && r.mu.writes == 0:
+	case req.Method == http.MethodGet && r.mu.writes == 0:
 		w.WriteHeader(http.StatusNotFound)
-	case q.Method == http.MethodGet:
+	case req.Method == http.MethodGet:
 		w.Header().Set("ETag", tag)
 		w.Write(r.mu.value)
-	case q.Header.Get("If-Match") != tag:
+	case req.Header.Get("If-Match") != tag:
 		w.WriteHeader(http.StatusPreconditionFailed)
 	default:
 		r.mu.value, r.mu.writes = value, r.mu.writes+1
 	}
 }
 
-// called is how often nodes called between two times.
-func (r *register) called(from, to time.Time) (n int) {
+// countCalls returns how many calls arrived between from and to.
+func (r *register) countCalls(from, to time.Time) (n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, t := range r.mu.calls {
@@ -82,9 +82,9 @@ func (r *register) called(from, to time.Time) (n int) {
 	return n
 }
 
-// waitBoth waits until the value names both nodes, so that either may fail.
-func (r *register) waitBoth(ctx context.Context) error {
-	late := time.After(bothTimeout)
+// waitForBothNodes waits until the value names both nodes, so that either may fail.
+func (r *register) waitForBothNodes(ctx context.Context) error {
+	timeout := time.After(bothNodesTimeout)
 	for {
 		r.mu.Lock()
 		value := r.mu.value
@@ -99,8 +99,8 @@ func (r *register) waitBoth(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-late:
-			return fmt.Errorf("after %v the register still does not name both nodes: %s", bothTimeout, value)
+		case <-timeout:
+			return fmt.Errorf("after %v the register still does not name both nodes: %s", bothNodesTimeout, value)
 		default:
 		}
 		if err := pause(ctx, time.Millisecond); err != nil {
@@ -109,41 +109,44 @@ func (r *register) waitBoth(ctx context.Context) error {
 	}
 }
 
-// bothTimeout is more than the 16 s for which a node that was lost again and again must have answered.
-const bothTimeout = 30 * time.Second
+// bothNodesTimeout limits waitForBothNodes. It exceeds the 16 s for which a node that has failed
+// repeatedly must answer before the register names it again.
+const bothNodesTimeout = 30 * time.Second
 
-// registerClient is a node's chubby.Witness: the register's URL.
+// registerClient is the URL of a register. It implements chubby.Witness for a node.
 type registerClient string
 
 func (c registerClient) Load(ctx context.Context) ([]byte, string, error) {
-	return c.do(ctx, http.MethodGet, "", nil)
+	return c.sendRequest(ctx, http.MethodGet, "", nil)
 }
 
 func (c registerClient) Swap(ctx context.Context, version string, value []byte) error {
 	if version == "" {
 		version = "0"
 	}
-	_, _, err := c.do(ctx, http.MethodPut, version, value)
+	_, _, err := c.sendRequest(ctx, http.MethodPut, version, value)
 	return err
 }
 
-func (c registerClient) do(ctx context.Context, method, version string, value []byte) (_ []byte, _ string, err error) {
-	q, err := http.NewRequestWithContext(ctx, method, string(c), bytes.NewReader(value))
+func (c registerClient) sendRequest(
+	ctx context.Context, method, version string, value []byte,
+) (_ []byte, _ string, err error) {
+	req, err := http.NewRequestWithContext(ctx, method, string(c), bytes.NewReader(value))
 	if err != nil {
 		return nil, "", err
 	}
-	q.Header.Set("If-Match", version)
-	a, err := http.DefaultClient.Do(q)
+	req.Header.Set("If-Match", version)
+	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return nil, "", err
 	}
-	defer func() { err = errors.Join(err, a.Body.Close()) }()
-	switch a.StatusCode {
+	defer func() { err = errors.Join(err, resp.Body.Close()) }()
+	switch resp.StatusCode {
 	case http.StatusOK:
-		b, err := io.ReadAll(a.Body)
-		return b, a.Header.Get("ETag"), err
+		b, err := io.ReadAll(resp.Body)
+		return b, resp.Header.Get("ETag"), err
 	case http.StatusNotFound:
 		return nil, "", nil
 	}
-	return nil, "", fmt.Errorf("%s of the register: %s", method, a.Status)
+	return nil, "", fmt.Errorf("%s of the register: %s", method, resp.Status)
 }

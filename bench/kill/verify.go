@@ -22,7 +22,7 @@ const (
 // must have stopped and all nodes be ready.
 func (w *writers) verify() (tally, []string) {
 	var bad []string
-	if err := judgePeriods(w.mu.periods); err != nil {
+	if err := checkPeriods(w.mu.periods); err != nil {
 		bad = append(bad, err.Error())
 	}
 	for _, id := range w.cell.ids {

@@ -56,7 +56,7 @@ func (w *writers) run(ctx context.Context, seed uint64) {
 // hold has a node want the lock until ctx ends. When it fails, a session may have ended or the node may be down, and it wants it again.
 func (w *writers) hold(ctx context.Context, id string) {
 	lease := max(time.Second, 5*w.opts.heartbeat)
-	for pause(ctx, periodLook) == nil {
+	for pause(ctx, holdCheckInterval) == nil {
 		p := w.cell.node(id)
 		if p == nil {
 			continue

@@ -1,17 +1,21 @@
-// Update runs a service of three replicas that share nothing but a name, updates it again and again, and measures how long nobody led.
+// Update runs a service of three replicas that share nothing but a name, updates it again and
+// again, and measures how long nobody led.
 //
 // Usage, from the root of the repository:
 //
 //	go run ./bench/update [-updates 20] [-kill] [-v]
 //
-// The replicas are processes of their own, over TCP on loopback addresses, which take Linux. An update replaces all three as an
-// orchestrator does: a new one is started, and when it is ready an old one gets SIGTERM, or with -kill each third one SIGKILL.
+// The replicas are processes of their own, over TCP on loopback addresses, which requires Linux. An
+// update replaces all three as an orchestrator does: a new one is started, and when it is ready an
+// old one gets SIGTERM. With -kill, every third old replica gets SIGKILL.
 //
-// # What proves that never two lead
+// # How two leaders would be noticed
 //
-// While the context of a leadership lives, its function writes down the time, every few milliseconds. It reads the clock first and then
-// looks at the context, so the leadership did live at that time. If the times of two leaderships overlap, two led at once. If they do not,
-// two may have led for as long as lies between two such looks at most. Sequencers in the order of those times must not go back either.
+// While the context of a leadership lives, the leader reports the time every few milliseconds. It
+// reads the clock first and then checks the context, so the leadership was alive at that time. If
+// the times of two leaderships overlap, two replicas led at once. If they do not overlap, two
+// replicas can have led together for at most the time between two reports. The sequencers, in the
+// order of these times, must not go back either.
 package main
 
 import (
@@ -36,15 +40,19 @@ import (
 )
 
 const (
-	replicas   = 3
-	hosts      = 250              // loopback addresses that replicas take, one after the other
-	readyMost  = 2 * time.Minute  // for a replica to have its vote; a dead one's place is free after half a minute
-	closedMost = 15 * time.Second // more than Close takes
+	replicas = 3
+	hosts    = 250 // the number of loopback addresses, which replicas take in turn
+
+	// readyTimeout is how long a new replica may take to get its vote. The place of a dead voter is
+	// free after half a minute.
+	readyTimeout = 2 * time.Minute
+	// closeTimeout is how long a replica may take to end after SIGTERM. Node.Close takes less.
+	closeTimeout = 15 * time.Second
 )
 
 func main() {
 	if len(os.Args) == 3 && os.Args[1] == replicaArgument {
-		exit(serve(os.Args[2], os.Stdout))
+		exitOnError(runReplica(os.Args[2], os.Stdout))
 		return
 	}
 	updates := flag.Int("updates", 20, "how often all replicas are replaced")
@@ -53,26 +61,26 @@ func main() {
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	exit(run(ctx, *updates, *kill, *verbose, os.Stdout))
+	exitOnError(run(ctx, *updates, *kill, *verbose, os.Stdout))
 }
 
-func exit(err error) {
+func exitOnError(err error) {
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "update:", err)
 		os.Exit(1)
 	}
 }
 
-// service is what the driver knows of the replicas.
+// service is the driver's record of the replicas.
 type service struct {
 	dir, port string
-	started   int
-	wg        sync.WaitGroup // what reads from replicas, and waits for their end
+	started   int            // the number of replicas started so far
+	wg        sync.WaitGroup // the goroutines that read the replicas' output and wait for their end
 
-	mu     sync.Mutex
-	there  []*replica // those that the name tells of
-	terms  []term
-	faults []error
+	mu          sync.Mutex
+	running     []*replica // the replicas whose addresses the service's name resolves to
+	leaderships []leadership
+	errs        []error
 }
 
 // replica is one process.
@@ -80,8 +88,8 @@ type replica struct {
 	host   string
 	cmd    *exec.Cmd
 	killed bool
-	ready  chan struct{} // closed when it has its vote
-	ended  chan error    // cap 1: how the process ended
+	ready  chan struct{} // closed when the replica has its vote
+	ended  chan error    // receives the result of the process's Wait; capacity 1
 }
 
 func run(ctx context.Context, updates int, kill, verbose bool, out io.Writer) (err error) {
@@ -91,7 +99,7 @@ func run(ctx context.Context, updates int, kill, verbose bool, out io.Writer) (e
 	}
 	s := &service{dir: dir}
 	defer func() {
-		for _, r := range s.all() {
+		for _, r := range s.runningReplicas() {
 			r.cmd.Process.Kill()
 		}
 		s.wg.Wait()
@@ -101,25 +109,27 @@ func run(ctx context.Context, updates int, kill, verbose bool, out io.Writer) (e
 			err = fmt.Errorf("%w; the logs are in %s", err, dir)
 		}
 	}()
-	if s.port, err = freePort(); err != nil {
+	s.port, err = freePort()
+	if err != nil {
 		return err
 	}
 	began := time.Now()
-	err = s.live(ctx, updates, kill)
+	err = s.runUpdates(ctx, updates, kill)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return errors.Join(append(s.faults, err, report(out, began, s.terms, verbose))...)
+	return errors.Join(append(s.errs, err, printReport(out, began, s.leaderships, verbose))...)
 }
 
-// live starts the replicas within a second of each other, and updates them.
-func (s *service) live(ctx context.Context, updates int, kill bool) error {
+// runUpdates starts the replicas within a second of each other, and then replaces them again and
+// again.
+func (s *service) runUpdates(ctx context.Context, updates int, kill bool) error {
 	for range replicas {
-		if _, err := s.start(); err != nil {
+		if _, err := s.startReplica(); err != nil {
 			return err
 		}
 		time.Sleep(rand.N(time.Second / replicas))
 	}
-	old := s.all()
+	old := s.runningReplicas()
 	for _, r := range old {
 		if err := r.awaitReady(ctx); err != nil {
 			return err
@@ -127,32 +137,33 @@ func (s *service) live(ctx context.Context, updates int, kill bool) error {
 	}
 	for n := range updates {
 		for i := range old {
-			fresh, err := s.start()
+			fresh, err := s.startReplica()
 			if err != nil {
 				return err
 			}
 			if err := fresh.awaitReady(ctx); err != nil {
 				return fmt.Errorf("update %d: %w", n+1, err)
 			}
-			if err := s.end(old[i], kill && i == n%replicas); err != nil {
+			if err := s.stopReplica(old[i], kill && i == n%replicas); err != nil {
 				return fmt.Errorf("update %d: %w", n+1, err)
 			}
 			old[i] = fresh
 		}
 	}
-	time.Sleep(time.Second) // for whoever leads last
+	time.Sleep(time.Second) // so that the last leader can report
 	return nil
 }
 
-func (s *service) all() []*replica {
+func (s *service) runningReplicas() []*replica {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Clone(s.there)
+	return slices.Clone(s.running)
 }
 
-// freePort gives a port that is free at the first address, and so at all of them: nothing else listens there.
+// freePort returns a port that is free on the first replica's address. The port is then free on the
+// other addresses too, because no other program listens on them.
 func freePort() (string, error) {
-	l, err := net.Listen("tcp", host(0)+":0")
+	l, err := net.Listen("tcp", hostAddress(0)+":0")
 	if err != nil {
 		return "", err
 	}
@@ -161,12 +172,12 @@ func freePort() (string, error) {
 	return port, err
 }
 
-func host(n int) string { return fmt.Sprintf("127.0.0.%d", 2+n%hosts) }
+func hostAddress(n int) string { return fmt.Sprintf("127.0.0.%d", 2+n%hosts) }
 
-// name has the name tell who is there. Called with mu held.
-func (s *service) name() error {
+// writeNameFile makes the service's name resolve to the running replicas. The caller holds s.mu.
+func (s *service) writeNameFile() error {
 	var list []string
-	for _, r := range s.there {
+	for _, r := range s.running {
 		list = append(list, r.host)
 	}
 	next := filepath.Join(s.dir, "name.next")
@@ -176,13 +187,13 @@ func (s *service) name() error {
 	return os.Rename(next, filepath.Join(s.dir, nameFile))
 }
 
-// start begins a replica. The name tells of it from then on.
-func (s *service) start() (*replica, error) {
+// startReplica starts a replica, and adds its address to the service's name.
+func (s *service) startReplica() (*replica, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	r := &replica{host: host(s.started), ready: make(chan struct{}), ended: make(chan error, 1)}
+	r := &replica{host: hostAddress(s.started), ready: make(chan struct{}), ended: make(chan error, 1)}
 	log, err := os.Create(filepath.Join(s.dir, fmt.Sprintf("%d.log", s.started)))
 	if err != nil {
 		return nil, err
@@ -191,7 +202,7 @@ func (s *service) start() (*replica, error) {
 	s.started++
 	r.cmd = exec.Command(self, replicaArgument, net.JoinHostPort(r.host, s.port))
 	r.cmd.Dir, r.cmd.Stderr = s.dir, log
-	if _, err := r.cmd.StdinPipe(); err != nil { // it ends with the driver
+	if _, err := r.cmd.StdinPipe(); err != nil { // the replica exits when the driver's end of this pipe closes
 		return nil, err
 	}
 	stdout, err := r.cmd.StdoutPipe()
@@ -203,21 +214,21 @@ func (s *service) start() (*replica, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.there = append(s.there, r)
+	s.running = append(s.running, r)
 	s.wg.Go(func() {
-		s.read(r, stdout)
+		s.readMessages(r, stdout)
 		r.ended <- r.cmd.Wait()
 	})
-	return r, s.name()
+	return r, s.writeNameFile()
 }
 
-// read notes what a replica writes: that it is ready, and when it leads.
-func (s *service) read(r *replica, from io.Reader) {
+// readMessages records a replica's messages, which say that it is ready or that it leads.
+func (s *service) readMessages(r *replica, from io.Reader) {
 	ready := false
 	for lines := bufio.NewScanner(from); lines.Scan(); {
-		var l line
+		var l message
 		if json.Unmarshal(lines.Bytes(), &l) != nil {
-			return // cut off by the process's end
+			return // the process ended in the middle of a line
 		}
 		if l.Lead == "" {
 			if !ready {
@@ -227,18 +238,20 @@ func (s *service) read(r *replica, from io.Reader) {
 			continue
 		}
 		s.mu.Lock()
-		i := slices.IndexFunc(s.terms, func(t term) bool { return t.lead == l.Lead && t.by == r })
+		i := slices.IndexFunc(s.leaderships, func(t leadership) bool {
+			return t.sequencer == l.Lead && t.replica == r
+		})
 		if i < 0 {
-			i = len(s.terms)
-			s.terms = append(s.terms, term{lead: l.Lead, by: r, first: l.At})
+			i = len(s.leaderships)
+			s.leaderships = append(s.leaderships, leadership{sequencer: l.Lead, replica: r, first: l.At})
 		}
-		s.terms[i].last = l.At
+		s.leaderships[i].last = l.At
 		s.mu.Unlock()
 	}
 }
 
 func (r *replica) awaitReady(ctx context.Context) error {
-	t := time.NewTimer(readyMost)
+	t := time.NewTimer(readyTimeout)
 	defer t.Stop()
 	select {
 	case <-r.ready:
@@ -246,36 +259,36 @@ func (r *replica) awaitReady(ctx context.Context) error {
 	case err := <-r.ended:
 		return fmt.Errorf("the replica at %s ended: %v", r.host, err)
 	case <-t.C:
-		return fmt.Errorf("the replica at %s is not ready after %v", r.host, readyMost)
+		return fmt.Errorf("the replica at %s is not ready after %v", r.host, readyTimeout)
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// end has a replica close its node, or kills it, and does not wait for that, as orchestrators do not. The name tells of it until it has
-// ended.
-func (s *service) end(r *replica, kill bool) error {
+// stopReplica sends SIGTERM or SIGKILL to a replica. Like an orchestrator, it does not wait for the
+// replica to end. The service's name resolves to the replica until the replica has ended.
+func (s *service) stopReplica(r *replica, kill bool) error {
 	s.mu.Lock()
 	r.killed = kill
 	s.mu.Unlock()
-	what := os.Signal(syscall.SIGTERM)
+	sig := os.Signal(syscall.SIGTERM)
 	if kill {
-		what = os.Kill
+		sig = os.Kill
 	}
-	if err := r.cmd.Process.Signal(what); err != nil {
+	if err := r.cmd.Process.Signal(sig); err != nil {
 		return fmt.Errorf("the replica at %s: %w", r.host, err)
 	}
 	s.wg.Go(func() {
-		late := time.AfterFunc(closedMost, func() { r.cmd.Process.Kill() })
-		defer late.Stop()
+		killTimer := time.AfterFunc(closeTimeout, func() { r.cmd.Process.Kill() })
+		defer killTimer.Stop()
 		err := <-r.ended
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.there = slices.DeleteFunc(s.there, func(other *replica) bool { return other == r })
+		s.running = slices.DeleteFunc(s.running, func(other *replica) bool { return other == r })
 		if err != nil && !kill {
-			s.faults = append(s.faults, fmt.Errorf("the replica at %s did not close in good order: %w", r.host, err))
+			s.errs = append(s.errs, fmt.Errorf("the replica at %s did not close in good order: %w", r.host, err))
 		}
-		s.faults = append(s.faults, s.name())
+		s.errs = append(s.errs, s.writeNameFile())
 	})
 	return nil
 }

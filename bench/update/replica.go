@@ -20,20 +20,20 @@ import (
 
 const (
 	replicaArgument = "-replica"
-	nameFile        = "name" // the addresses that the name of the service stands for
-	lookEvery       = 2 * time.Millisecond
+	nameFile        = "name"               // the file with the addresses that the service's name resolves to
+	sampleInterval  = 2 * time.Millisecond // how often a leader reports that it still leads
 )
 
-// line is what a replica writes to the driver.
-type line struct {
-	Lead string `json:",omitempty"` // its sequencer while it leads; "" = it is ready
-	At   int64  // when that was true, by the machine's clock
+// message is one line of JSON from a replica to the driver.
+type message struct {
+	Lead string `json:",omitempty"` // the sequencer of a leader, or "" to say that the replica is ready
+	At   int64  // when the replica led, in nanoseconds of the machine's clock
 }
 
-// names looks the name of the service up in a file, in the place of DNS.
-type names struct{ transport.TCP }
+// fileResolver is a TCP network that looks the service's name up in nameFile instead of DNS.
+type fileResolver struct{ transport.TCP }
 
-func (names) LookupHost(_ context.Context, name string) (hook.Hosts, error) {
+func (fileResolver) LookupHost(_ context.Context, name string) (hook.Hosts, error) {
 	b, err := os.ReadFile(nameFile)
 	if err != nil {
 		return nil, &net.DNSError{Err: err.Error(), Name: name}
@@ -41,8 +41,9 @@ func (names) LookupHost(_ context.Context, name string) (hook.Hosts, error) {
 	return strings.Fields(string(b)), nil
 }
 
-// serve is a replica: a program that takes part in one election until it gets SIGTERM.
-func serve(addr string, out io.Writer) error {
+// runReplica is the main function of a replica. It takes part in one election until it gets
+// SIGTERM.
+func runReplica(addr string, out io.Writer) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	_, port, err := net.SplitHostPort(addr)
@@ -50,8 +51,13 @@ func serve(addr string, out io.Writer) error {
 		return err
 	}
 	node, err := chubby.Open(chubby.Options{
-		ID: addr, Listen: addr, Join: []string{"orders:" + port}, Expect: replicas, Secret: make([]byte, 32),
-		Logger: slog.New(slog.NewTextHandler(os.Stderr, nil)), Network: names{},
+		ID:      addr,
+		Listen:  addr,
+		Join:    []string{"orders:" + port},
+		Expect:  replicas,
+		Secret:  make([]byte, 32),
+		Logger:  slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		Network: fileResolver{},
 	})
 	if err != nil {
 		return err
@@ -60,26 +66,26 @@ func serve(addr string, out io.Writer) error {
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		os.Exit(1) // the driver is gone
 	}()
-	lines := make(chan line)
+	messages := make(chan message)
 	go func() {
 		for enc := json.NewEncoder(out); ; {
-			_ = enc.Encode(<-lines) // who cannot write has no driver
+			_ = enc.Encode(<-messages) // this fails only if the driver is gone
 		}
 	}()
 	go func() {
 		if node.WaitReady(ctx) == nil {
-			lines <- line{}
+			messages <- message{}
 		}
 	}()
 	err = node.RunLeader(ctx, "/orders/leader", nil, func(ctx context.Context, l *chubby.Leadership) error {
-		lead := l.Sequencer().String()
-		for tick := time.NewTicker(lookEvery); ; <-tick.C {
+		sequencer := l.Sequencer().String()
+		for tick := time.NewTicker(sampleInterval); ; <-tick.C {
 			at := time.Now().UnixNano()
 			if ctx.Err() != nil {
 				tick.Stop()
 				return nil
 			}
-			lines <- line{lead, at}
+			messages <- message{Lead: sequencer, At: at}
 		}
 	})
 	if errors.Is(err, context.Canceled) {

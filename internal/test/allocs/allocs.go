@@ -1,30 +1,31 @@
-// Package allocs measures how much memory a piece of code allocates. Fuzz tests use it to check that a few bytes of untrusted input
-// cannot make a decoder allocate many.
+// Package allocs measures how much memory a piece of code allocates. Fuzz tests use it to check
+// that a few bytes of untrusted input cannot make a decoder allocate many.
 package allocs
 
 import "runtime/metrics"
 
-// Limit is what the decoding of one input may allocate, in bytes.
+// Limit is the number of bytes that the decoding of one input may allocate.
 const Limit = 8 << 20
 
-// Watch begins to count. What it returns fails the test if the process has allocated more than Limit since. It is for fuzz
-// tests, where nothing else runs; small objects are counted a little late.
+// Watch starts to count allocated bytes. The returned function fails the test if the process has
+// allocated more than Limit since the start. Watch counts the whole process, so it suits fuzz
+// tests, where nothing else runs. The runtime counts small objects a little late.
 //
 //	defer allocs.Watch(t)()
 func Watch(tb interface {
 	Helper()
 	Errorf(format string, args ...any)
 }) (done func()) {
-	before := allocated()
+	before := allocatedBytes()
 	return func() {
 		tb.Helper()
-		if n := allocated() - before; n > Limit {
+		if n := allocatedBytes() - before; n > Limit {
 			tb.Errorf("%d bytes were allocated for one input, at most %d are allowed", n, Limit)
 		}
 	}
 }
 
-func allocated() uint64 {
+func allocatedBytes() uint64 {
 	s := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
 	metrics.Read(s)
 	return s[0].Value.Uint64()

@@ -18,7 +18,7 @@ import (
 // testedDir matches the directories of a release that have tests from a user's point of view.
 var testedDir = regexp.MustCompile(`^(\.|chubby[a-z]+|fence(/sqlfence)?|recipes|internal/celltest|examples/[^/]+)$`)
 
-// writeModule makes dir a module that requires the checkout, and what the checkout requires.
+// writeModule makes dir a module that requires the checkout and all the checkout's requirements.
 func writeModule(dir string) error {
 	checkout, err := os.Getwd()
 	if err != nil {
@@ -36,8 +36,9 @@ func writeModule(dir string) error {
 	if err != nil {
 		return err
 	}
-	own := fmt.Sprintf("module released\n%s\nrequire %s v0.0.0\n\nreplace %[2]s => %q\n", requirements, module, checkout)
-	return writeFiles(dir, map[string][]byte{"go.mod": []byte(own), "go.sum": sum})
+	goMod := fmt.Sprintf("module released\n%s\nrequire %s v0.0.0\n\nreplace %[2]s => %q\n",
+		requirements, module, checkout)
+	return writeFiles(dir, map[string][]byte{"go.mod": []byte(goMod), "go.sum": sum})
 }
 
 // copyRelease writes the selected tests of commit, and the files that they may read, below dir.
@@ -48,10 +49,10 @@ func copyRelease(dir, commit string, s *selection) error {
 	}
 	copied := make(map[string][]byte)
 	packages := make(map[string]map[string][]byte)
-	hidden := make(map[string][]string) // by directory: what the library exports only to its tests
+	hidden := make(map[string][]string) // by directory: the names that only tests of the library export
 	for name, text := range all {
 		parent := path.Dir(name)
-		if strings.HasSuffix(name, ".go") { // the examples share packages, which come along
+		if strings.HasSuffix(name, ".go") { // the examples' shared packages are copied too, so their import paths change
 			text = bytes.ReplaceAll(text, []byte(`"`+module+"/examples/"), []byte(`"released/`+commit+"/examples/"))
 		}
 		switch {
@@ -61,7 +62,7 @@ func copyRelease(dir, commit string, s *selection) error {
 		case strings.HasPrefix(name, "examples/internal/") && !strings.HasSuffix(name, "_test.go"):
 			copied[name] = text
 		case !testedDir.MatchString(parent):
-		case parent != "." && all[parent+"/go.mod"] != nil: // a module of its own, with heavy requirements
+		case parent != "." && all[parent+"/go.mod"] != nil: // skip nested modules: their requirements are heavy
 		case isUsersCode(name, text):
 			if packages[parent] == nil {
 				packages[parent] = make(map[string][]byte)

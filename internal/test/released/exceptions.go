@@ -10,15 +10,15 @@ import (
 
 // exception leaves out declarations of released tests, and so all tests that use them.
 type exception struct {
-	commit string // or "*"
-	name   string // pattern of path.Match, for the name of a declaration or the path of its file
-	used   bool
+	commit string // a released commit, or "*" for all of them
+	name   string // a pattern of path.Match, for the name of a declaration or the path of its file
+	used   bool   // the exception has matched a declaration
 }
 
 type exceptionList []*exception
 
-// parseExceptions reads paragraphs. Each has a reason in lines that begin with #, and then lines with
-// a commit and names.
+// parseExceptions parses exceptions.txt. Each paragraph begins with a reason, in lines that start
+// with #. Each further line has a commit and names.
 func parseExceptions(text string) (exceptionList, error) {
 	var list exceptionList
 	hasReason := false
@@ -42,7 +42,8 @@ func parseExceptions(text string) (exceptionList, error) {
 	return list, nil
 }
 
-// match reports whether the declaration called name in file is an exception.
+// match reports whether the declaration called name in file is an exception. It marks the matching
+// exceptions as used.
 func (l exceptionList) match(commit, file, name string) (found bool) {
 	for _, e := range l {
 		byName, _ := path.Match(e.name, name) // a bad pattern matches nothing, which checkAllUsed reports

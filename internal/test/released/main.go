@@ -1,9 +1,9 @@
-// Command released runs the tests and examples of each released commit against the checkout, so that
-// a change which breaks released programs is found even if it also changes the present tests.
+// Command released runs the tests and examples of each released commit against the checkout, so
+// that a change which breaks released programs is found even if it also changes the present tests.
 //
 // It copies them into a module of their own, from where only the public API can be reached. It
-// leaves out the tests that need more than that, those that a newer release has unchanged, and
-// those in exceptions.txt. Start it in the root of a clone, with .ci/released.
+// leaves out the tests that need more than that, the tests that are unchanged in a newer release,
+// and the tests in exceptions.txt. Start it in the root of a clone, with .ci/released.
 package main
 
 import (

@@ -12,11 +12,11 @@ import (
 	"strings"
 )
 
-// outcome is what go test has said of one package.
+// outcome is the result of go test for one package.
 type outcome struct {
 	failed      bool
 	passedTests int
-	failedTests []string          // top-level ones
+	failedTests []string          // the names of the failed top-level tests
 	output      map[string]string // by top-level test; "" is the package itself and its compiler
 }
 
@@ -36,7 +36,7 @@ const maxAttempts = 3
 // runTests runs all tests of the module in dir. A released test that is flaky cannot be mended, so
 // tests that fail run again, and count as broken only if they fail every time.
 func runTests(dir string) error {
-	outcomes, err := goTest(dir, "./...", nil)
+	outcomes, err := runGoTest(dir, "./...", nil)
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func runTests(dir string) error {
 			if o.panicked() {
 				only = nil // the tests after the panic have not run
 			}
-			again, err := goTest(dir, pkg, only)
+			again, err := runGoTest(dir, pkg, only)
 			if err != nil {
 				return err
 			}
@@ -69,7 +69,8 @@ func runTests(dir string) error {
 	}
 	fmt.Println(passed, "released tests have passed")
 	if len(broken) > 0 {
-		return fmt.Errorf("the checkout breaks released tests. Mend it, or give the reason in exceptions.txt:\n%s", strings.Join(broken, "\n"))
+		return fmt.Errorf("the checkout breaks released tests. Mend it, or give the reason in exceptions.txt:\n%s",
+			strings.Join(broken, "\n"))
 	}
 	if passed == 0 {
 		return errors.New("no test has run")
@@ -77,8 +78,9 @@ func runTests(dir string) error {
 	return nil
 }
 
-// goTest runs go test in dir, and returns the outcomes by package. If only is nil, all tests run.
-func goTest(dir, packages string, only []string) (map[string]*outcome, error) {
+// runGoTest runs go test in dir, and returns the outcomes by package. If only is nil, all tests
+// run.
+func runGoTest(dir, packages string, only []string) (map[string]*outcome, error) {
 	args := []string{"test", "-json", "-short", "-count=1", "-vet=off", "-trimpath", "-ldflags=-s"}
 	if only != nil {
 		args = append(args, "-run", "^("+strings.Join(only, "|")+")$")
@@ -89,7 +91,7 @@ func goTest(dir, packages string, only []string) (map[string]*outcome, error) {
 	out, runErr := cmd.Output()
 	outcomes := make(map[string]*outcome)
 	builds := make(map[string]string) // output of the compiler, by the name of the build
-	explained := runErr == nil
+	exitExplained := runErr == nil    // go test has succeeded, or a failed package explains its exit code
 	for events := json.NewDecoder(bytes.NewReader(out)); events.More(); {
 		var e struct{ Action, Package, Test, Output, ImportPath, FailedBuild string }
 		if err := events.Decode(&e); err != nil {
@@ -114,11 +116,11 @@ func goTest(dir, packages string, only []string) (map[string]*outcome, error) {
 		case e.Action == "fail" && test != "":
 			o.failedTests = append(o.failedTests, test)
 		case e.Action == "fail":
-			o.failed, explained = true, true
+			o.failed, exitExplained = true, true
 			o.output[""] += builds[e.FailedBuild]
 		}
 	}
-	if !explained {
+	if !exitExplained {
 		return nil, fmt.Errorf("%v: %w", cmd, runErr)
 	}
 	return outcomes, nil

@@ -14,14 +14,20 @@ import (
 type selection struct {
 	wanted     *regexp.Regexp
 	exceptions exceptionList
-	seen       map[fingerprint]bool // tests that were chosen before
+	seen       map[fingerprint]bool // the tests that were already chosen from a newer release
 	counts
 }
 
-// counts say what became of the tests of one release.
-type counts struct{ kept, repeated, internal, excepted int }
+// counts are the numbers of tests in one release, by what the selection did with them.
+type counts struct {
+	kept     int // tests that will run
+	repeated int // tests that are the same in a newer release
+	internal int // tests that need more than the public API
+	excepted int // tests that exceptions.txt leaves out
+}
 
-// fingerprint stands for the code of a test and of all that it uses, without comments.
+// fingerprint is a hash of the code of a test and of everything that the test uses, without
+// comments.
 type fingerprint [sha256.Size]byte
 
 var testName = regexp.MustCompile(`^(Test|Example|Fuzz)($|[^a-z])`)
@@ -41,12 +47,13 @@ func (c *selection) prune(commit string, texts map[string][]byte, hidden []strin
 	kept := make(map[*part]bool)
 	for _, p := range s.parts {
 		f, ok := p.node.(*ast.FuncDecl)
-		if !ok || f.Recv != nil || f.Name.Name == "TestMain" || !testName.MatchString(f.Name.Name) || !c.wanted.MatchString(f.Name.Name) {
+		isTest := ok && f.Recv == nil && f.Name.Name != "TestMain" && testName.MatchString(f.Name.Name)
+		if !isTest || !c.wanted.MatchString(f.Name.Name) {
 			continue
 		}
 		needed := make(map[*part]bool)
-		s.collect(p, unusable, needed)
-		switch id := s.fingerprint(needed); {
+		s.collectNeeded(p, unusable, needed)
+		switch id := s.computeFingerprint(needed); {
 		case internal[p]:
 			c.internal++
 		case unusable[p]:
@@ -64,7 +71,7 @@ func (c *selection) prune(commit string, texts map[string][]byte, hidden []strin
 	}
 	for _, name := range []string{"TestMain", "init", "main", "_"} {
 		for _, p := range s.byName[name] {
-			s.collect(p, unusable, kept)
+			s.collectNeeded(p, unusable, kept)
 		}
 	}
 	s.keepOnly(kept)
@@ -88,29 +95,29 @@ func (s *source) findUsers(marked func(*part) bool) map[*part]bool {
 	return found
 }
 
-// collect adds p and all that it uses to into, except what is unusable.
-func (s *source) collect(p *part, unusable, into map[*part]bool) {
+// collectNeeded adds p and all parts that p uses to the set into. It skips unusable parts.
+func (s *source) collectNeeded(p *part, unusable, into map[*part]bool) {
 	if into[p] || unusable[p] {
 		return
 	}
 	into[p] = true
 	for _, row := range p.rows {
-		s.collect(row, unusable, into)
+		s.collectNeeded(row, unusable, into)
 	}
 	for _, name := range p.uses {
 		for _, used := range s.byName[name] {
-			s.collect(used, unusable, into)
+			s.collectNeeded(used, unusable, into)
 		}
 	}
 }
 
-func (s *source) fingerprint(parts map[*part]bool) fingerprint {
+func (s *source) computeFingerprint(parts map[*part]bool) fingerprint {
 	var code []string
 	for p := range parts {
 		var b strings.Builder
-		_ = printer.Fprint(&b, s.fset, p.node) // a Builder takes everything
+		_ = printer.Fprint(&b, s.fset, p.node) // writing to a Builder cannot fail
 		if len(p.names) > 0 && strings.HasPrefix(p.names[0], "Example") {
-			b.Write(s.text(p.file, p.node)) // its expected output is a comment
+			b.Write(s.text(p.file, p.node)) // an example's expected output is in a comment
 		}
 		code = append(code, strings.Join(strings.Fields(b.String()), " "))
 	}

@@ -17,24 +17,25 @@ import (
 // source is the code of one package, cut into the parts that can be left out.
 type source struct {
 	fset   *token.FileSet
-	texts  map[string][]byte // by file name; erase changes them
+	texts  map[string][]byte // the contents of the files by name; erase changes them
 	files  map[string]*ast.File
 	parts  []*part
-	byName map[string][]*part // a type's name also leads to its methods
+	byName map[string][]*part // the parts that declare each name; a type's name also has its methods
 }
 
 // part is a top-level declaration, or a row of a table in a top-level variable.
 type part struct {
 	node     ast.Node
 	file     string
-	names    []string // that it declares; a method has the name of its type, a row has none
-	rows     []*part  // of a table, which can do without some of them
-	uses     []string // top-level names
-	imports  []string // names of packages
-	internal bool     // it uses something that is no public API
+	names    []string // the declared names; a method has its type's name, and a row has none
+	rows     []*part  // the rows of a table; each row can be left out by itself
+	uses     []string // the top-level names that the part refers to
+	imports  []string // the names of the packages that the part refers to
+	internal bool     // the part uses something that is not public API
 }
 
-// parseSource cuts the files into parts. hidden are names that the library has only in its own tests.
+// parseSource cuts the files into parts. hidden are names that the library has only in its own
+// tests.
 func parseSource(texts map[string][]byte, hidden []string) (*source, error) {
 	s := &source{
 		fset:   token.NewFileSet(),
@@ -117,7 +118,8 @@ func tableRows(d ast.Decl) []ast.Expr {
 	return literal.Elts
 }
 
-// findUses notes what p refers to, except in its rows.
+// findUses records the names and packages that p refers to. It skips p's rows, which are parts of
+// their own.
 func (s *source) findUses(p *part, hidden []string, isLocal func(*ast.Ident) bool) {
 	imports := make(map[string]string)
 	for _, spec := range s.files[p.file].Imports {
@@ -133,8 +135,9 @@ func (s *source) findUses(p *part, hidden []string, isLocal func(*ast.Ident) boo
 			p.internal = p.internal || n.Sel.Name == "Hooks" // Options.Hooks is exported, but not promised
 			if id, ok := n.X.(*ast.Ident); ok && imports[id.Name] != "" && !isLocal(id) {
 				p.imports = append(p.imports, id.Name)
-				p.internal = p.internal || strings.HasPrefix(imports[id.Name], module+"/internal/")
-				p.internal = p.internal || strings.HasPrefix(imports[id.Name], module) && slices.Contains(hidden, n.Sel.Name)
+				isInternal := strings.HasPrefix(imports[id.Name], module+"/internal/")
+				isHidden := strings.HasPrefix(imports[id.Name], module) && slices.Contains(hidden, n.Sel.Name)
+				p.internal = p.internal || isInternal || isHidden
 			}
 			ast.Inspect(n.X, visit)
 			return false
@@ -149,7 +152,7 @@ func (s *source) findUses(p *part, hidden []string, isLocal func(*ast.Ident) boo
 }
 
 func importPath(spec *ast.ImportSpec) string {
-	p, _ := strconv.Unquote(spec.Path.Value) // the parser has checked it
+	p, _ := strconv.Unquote(spec.Path.Value) // the parser has checked the literal
 	return p
 }
 
@@ -160,7 +163,7 @@ func importName(spec *ast.ImportSpec) string {
 	return path.Base(strings.TrimSuffix(importPath(spec), "/v2"))
 }
 
-// text returns the bytes of n in file. Changing them changes the file.
+// text returns the bytes of n in file. The result shares its memory with s.texts.
 func (s *source) text(file string, n ast.Node) []byte {
 	return s.texts[file][s.fset.Position(n.Pos()).Offset:s.fset.Position(n.End()).Offset]
 }
@@ -179,7 +182,7 @@ func (s *source) erase(file string, n ast.Node) {
 	}
 }
 
-// keepOnly erases all other parts, and the imports that only they have used.
+// keepOnly erases the parts that are not in kept, and the imports that no kept part uses.
 func (s *source) keepOnly(kept map[*part]bool) {
 	used := make(map[[2]string]bool)
 	for _, p := range s.parts {
