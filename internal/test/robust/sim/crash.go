@@ -8,13 +8,13 @@ import (
 	"github.com/chubbygo/chubby/internal/transport/lifeline"
 )
 
-// Every second fleet has ReleaseOnCrash. There each process that is killed leaves a proof, whatever
-// the step is, and the weather delays proofs and breaks lifelines. The ledger notices if a process
-// that lives loses its leadership early. The step below judges how soon the next leader begins.
+// Every second fleet has ReleaseOnCrash. In such a fleet each killed process leaves a proof of its
+// end, and the background faults delay proofs and break lifelines. The ledger notices if a live
+// process loses its leadership early. killServiceLeader checks how soon the next leader begins.
 
 const (
-	provedWithin = 4 * time.Second // from the arrival of a proof, with an election of the cell and a witness
-	leaseAtLeast = 8 * time.Second // what is left of the default lease when its holder dies
+	provedWithin = 4 * time.Second // how soon the next leader begins after a proof, even with an election of the cell
+	leaseAtLeast = 8 * time.Second // the least that is left of the default lease when its holder dies
 )
 
 // SocketOf implements lifeline.Network.
@@ -22,16 +22,16 @@ func (l *link) SocketOf(c net.Conn) (lifeline.Socket, error) {
 	return l.host.SocketOf(c.(linkConn).Conn)
 }
 
-// leaveProof has the kernel of a killed process close its lifelines, if it has any. It reports whether
-// it does; the other connections then end when the node has stopped.
+// leaveProof closes the lifelines of a killed process as its kernel would, and reports whether the
+// fleet has lifelines. If so, the other connections end when the node has stopped.
 func (l *link) leaveProof() bool {
-	if l.fleet.mix.releaseOnCrash {
+	if l.fleet.config.releaseOnCrash {
 		l.host.Die(hook.Killed)
 	}
-	return l.fleet.mix.releaseOnCrash
+	return l.fleet.config.releaseOnCrash
 }
 
-func releasesOnCrash(f *fleet) bool { return f.mix.releaseOnCrash }
+func releasesOnCrash(f *fleet) bool { return f.config.releaseOnCrash }
 
 // serviceLeader returns the process that leads the service, or nil.
 func (l *ledger) serviceLeader() *process {
@@ -45,20 +45,21 @@ func (l *ledger) serviceLeader() *process {
 	return nil
 }
 
-// killServiceLeader ends the elected process in one of four ways, and judges when the next one leads.
+// killServiceLeader ends the elected process in one of four ways, and checks when the next process
+// leads.
 func (f *fleet) killServiceLeader() {
 	var victim *process
 	covered := func() bool {
 		victim = f.ledger.serviceLeader()
 		return victim != nil && len(victim.node.CrashStatus().Lifelines) == min(len(f.replicas())-1, 2)
 	}
-	if !f.await(covered) {
-		f.fatal("the service has no leader with its lifelines")
+	if !f.awaitCondition(covered) {
+		f.fatalf("the service has no leader with its lifelines")
 	}
 	r := victim.link.replica
 	way := pick(f.rng, "proof", "late proof", "broken lifelines", "power cut")
-	f.count("death with " + way)
-	f.note("%s dies: %s", r, way)
+	f.countEvent("death with " + way)
+	f.logf("%s dies: %s", r, way)
 	least, most := time.Duration(0), provedWithin
 	how := killed
 	switch way {
@@ -68,7 +69,7 @@ func (f *fleet) killServiceLeader() {
 		f.net.Partition([]string{r.host})
 		time.AfterFunc(least, f.net.Heal)
 	case "broken lifelines":
-		victim.link.dead.Store(true) // so that it arms no new ones
+		victim.link.dead.Store(true) // so that the process opens no new lifelines
 		for _, other := range f.replicas() {
 			f.net.Reset(r.host, other.host)
 		}
@@ -89,9 +90,9 @@ func (f *fleet) killServiceLeader() {
 	took := time.Since(died)
 	<-stopping
 	if took < least || took > most {
-		f.wrong("%s died with %s, and the next leader began after %v, not %v to %v", r, way, took, least, most)
+		f.errorf("%s died with %s, and the next leader began after %v, not %v to %v", r, way, took, least, most)
 	}
-	if f.mix.diskless() {
+	if f.config.diskless() {
 		r = f.replacePod(r, how)
 	}
 	f.startAll([]*replica{r})

@@ -174,7 +174,7 @@ func (r *run) breakNode(f Fault) bool {
 		r.cell.SetFree(i, f.Amount)
 	case Usurp:
 		r.cell.Stop(i)
-		done = r.usurp(i, f.For)
+		done = r.runForeignCell(i, f.For)
 	}
 	if f.Kind != Usurp {
 		time.Sleep(f.For)
@@ -285,7 +285,7 @@ func (r *run) replace(i int, first bool) bool {
 	s.fresh.Store(true)
 	via := (i + 1) % r.plan.Nodes
 	if !first {
-		r.spare(i)
+		r.awaitDiskUnneeded(i)
 		r.cell.Wipe(i, false)
 		r.cell.Restart(i)
 		r.insist("put the fresh "+id+" in its place", func(ctx context.Context) error {
@@ -305,7 +305,7 @@ func (r *run) replace(i int, first bool) bool {
 
 // succeed has the others remove node i, which is down, and a new member with an empty disk ask for its place.
 func (r *run) succeed(i int) (ok bool) {
-	r.spare(i)
+	r.awaitDiskUnneeded(i)
 	id, via := fmt.Sprint("n", i), (i+1)%r.plan.Nodes
 	ok = r.insist("remove "+id, func(ctx context.Context) error {
 		err := r.cell.Node(via).RemoveMember(ctx, id)
@@ -381,13 +381,13 @@ func (r *run) office(f Fault) bool {
 		r.cell.Stop(i)
 		return true
 	case Backup:
-		return r.backUp(ctx, f)
+		return r.checkBackup(ctx, f)
 	case Unheard:
 		return r.transferUnheard(ctx, f)
 	case Overtake:
-		return r.overtake(f)
+		return r.overtakeSnapshot(f)
 	case Full:
-		return r.fill(f)
+		return r.overloadNewHome(f)
 	case Burst, Crowd:
 		n := n.Client
 		if f.Kind == Crowd {

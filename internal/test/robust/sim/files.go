@@ -33,7 +33,7 @@ func (r *run) prepare() {
 			r.fail("%v", err)
 		}
 	}
-	if _, err := n.Set(ctx, hot, []byte("0")); err != nil {
+	if _, err := n.Set(ctx, hotCounter, []byte("0")); err != nil {
 		r.fail("%v", err)
 	}
 	for i := range counters {
@@ -49,7 +49,7 @@ const lateNews = 30 * time.Second
 
 // finish reads what only the end tells.
 func (r *run) finish() {
-	if e, err := r.cell.Leader().Get(context.Background(), hot); err != nil {
+	if e, err := r.cell.Leader().Get(context.Background(), hotCounter); err != nil {
 		r.fail("%v", err)
 	} else {
 		last, _ := strconv.ParseInt(string(e.Data), 10, 64)

@@ -20,31 +20,31 @@ import (
 //
 //	operator   the bubble's main goroutine: takes random steps (steps.go, rollout.go), kills members
 //	           when the cell says that it may (promise.go), and waits for the cell to heal (heal.go)
-//	weather    one goroutine beside the operator: faults that pass and destroy nothing (weather.go)
+//	faults     one goroutine beside the operator: transient faults that destroy nothing (transient.go)
 //	replicas   one goroutine each, which starts a process again when it ends (replica.go)
 //	ledger     what the programs in the processes were told, and must stay true (ledger.go)
 //
 // Only the operator destroys a disk or the memory of a member, and only where the docs allow it. So
-// a lost write is always the library's fault, except in the steps that call ledger.excuse.
+// a lost write is always the library's fault, except in the steps that call ledger.allowDataLoss.
 type fleet struct {
 	t        *testing.T
-	mix      mix
+	config   fleetConfig
 	start    time.Time
 	net      *memnet.Net
 	register *register
 	ledger   ledger
 
 	// Only the operator uses these fields.
-	rng      *rand.Rand
-	version  version // what new replicas get
-	made     int     // replicas so far
-	step     string  // the step under way
-	lastLoss time.Time
-	weather  *task // nil while it is calm
+	rng          *rand.Rand
+	version      version // the version that new replicas get
+	replicaCount int     // the number of replicas created so far
+	step         string  // the name of the step in progress
+	lastLoss     time.Time
+	faults       *task // injects the background faults; nil while there are none
 
 	mu struct {
 		sync.Mutex
-		replicas []*replica // the oldest first
+		replicas []*replica // ordered by age, the oldest first
 		named    []string   // the last answer of the name service
 		namedAt  time.Time
 		crashAt  time.Time // when a version that crashes last lost a process
@@ -67,22 +67,22 @@ const (
 // shapes has each shape as often as seeds choose it.
 var shapes = []shape{deployment, pairOnDisks, machines, deployment, pairOnDisks, statefulSet, pairInMemory}
 
-// mix is what a seed decides about a fleet before its first step.
-type mix struct {
+// fleetConfig is what a seed decides about a fleet before its first step.
+type fleetConfig struct {
 	shape     shape
 	replicas  int
 	expect    bool          // the nodes have Expect and Join, not Peers
 	secret    bool          // connections use TLS
 	noHairpin bool          // a node is told its address, and cannot dial it
-	writePace time.Duration // between two writes to the cell
-	slowDisk  time.Duration // of a write, on the disk of every second replica
-	nameTTL   time.Duration // for so long the name service repeats an answer
+	writePace time.Duration // the time between two writes to the cell
+	slowDisk  time.Duration // how long a write takes on the disk of every second replica
+	nameTTL   time.Duration // how long the name service repeats an answer
 	first     version
 
 	releaseOnCrash bool
 }
 
-func (m mix) diskless() bool { return m.shape == deployment || m.shape == pairInMemory }
+func (m fleetConfig) diskless() bool { return m.shape == deployment || m.shape == pairInMemory }
 
 // version is a release of the operator's program, with its settings.
 type version struct {
@@ -96,8 +96,8 @@ type version struct {
 	missing     bool          // the image cannot be pulled, so no process starts
 }
 
-func drawMix(rng *rand.Rand, s shape) mix {
-	m := mix{
+func drawFleetConfig(rng *rand.Rand, s shape) fleetConfig {
+	m := fleetConfig{
 		shape:     s,
 		replicas:  2,
 		expect:    s != machines && (s != pairOnDisks || oneIn(rng, 3)),
@@ -138,23 +138,23 @@ func newFleet(t *testing.T, seed uint64, s shape) *fleet {
 		rng:      rand.New(rand.NewPCG(seed, 60)),
 	}
 	f.mu.tally = make(Tally)
-	f.mix = drawMix(f.rng, s)
-	f.mix.releaseOnCrash = seed%2 == 1
-	f.version = f.mix.first
+	f.config = drawFleetConfig(f.rng, s)
+	f.config.releaseOnCrash = seed%2 == 1
+	f.version = f.config.first
 	f.net.Fast()
-	f.register.told = f.note
-	f.register.mend()
-	f.ledger.wrong = f.wrong
+	f.register.logf = f.logf
+	f.register.clearFaults()
+	f.ledger.errorf = f.errorf
 	return f
 }
 
 // simulate founds the cell and takes count steps. If only is not empty, each step is the one of
 // that name.
 func (f *fleet) simulate(count int, only string) {
-	defer f.end()
-	f.note("%+v", f.mix)
+	defer f.shutDown()
+	f.logf("%+v", f.config)
 	f.step = "founding"
-	f.startAll(f.create(f.mix.replicas, f.version))
+	f.startAll(f.createReplicas(f.config.replicas, f.version))
 	f.heal()
 	for range count {
 		possible := slices.DeleteFunc(slices.Clone(steps), func(s step) bool {
@@ -164,7 +164,7 @@ func (f *fleet) simulate(count int, only string) {
 			return
 		}
 		s := pick(f.rng, possible...)
-		f.take(s)
+		f.takeStep(s)
 		if s.last {
 			return
 		}
@@ -172,39 +172,39 @@ func (f *fleet) simulate(count int, only string) {
 	}
 }
 
-func (f *fleet) take(s step) {
+func (f *fleet) takeStep(s step) {
 	f.step = s.name
-	f.note("STEP %s, with %d replicas", s.name, len(f.replicas()))
-	f.count(s.name)
-	if !s.calm && !oneIn(f.rng, 3) {
-		f.startWeather()
+	f.logf("STEP %s, with %d replicas", s.name, len(f.replicas()))
+	f.countEvent(s.name)
+	if !s.noFaults && !oneIn(f.rng, 3) {
+		f.startFaults()
 		f.sleep(3 * time.Second)
 	}
 	s.take(f)
 }
 
-func (f *fleet) end() {
-	f.stopWeather()
+func (f *fleet) shutDown() {
+	f.stopFaults()
 	f.stopAll(f.replicas(), killed)
 	time.Sleep(15 * time.Second) // for calls to the register that nobody waits for
 }
 
-// create adds replicas at new addresses, and does not start them.
-func (f *fleet) create(n int, v version) []*replica {
+// createReplicas adds replicas at new addresses, and does not start them.
+func (f *fleet) createReplicas(n int, v version) []*replica {
 	var made []*replica
 	for range n {
-		made = append(made, f.add(&replica{version: v}))
+		made = append(made, f.addReplica(&replica{version: v}))
 	}
 	return made
 }
 
-// add gives a replica its ID, its disk and, if it has none, its address.
-func (f *fleet) add(r *replica) *replica {
-	f.made++
-	r.id = fmt.Sprintf("web-%02d", f.made)
-	r.host = cmp.Or(r.host, fmt.Sprint("10.0.0.", f.made))
-	if !f.mix.diskless() {
-		r.disk = f.newDisk(f.made)
+// addReplica gives a replica its ID, its disk and, if it has none, its address.
+func (f *fleet) addReplica(r *replica) *replica {
+	f.replicaCount++
+	r.id = fmt.Sprintf("web-%02d", f.replicaCount)
+	r.host = cmp.Or(r.host, fmt.Sprint("10.0.0.", f.replicaCount))
+	if !f.config.diskless() {
+		r.disk = f.newDisk(f.replicaCount)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -215,13 +215,13 @@ func (f *fleet) add(r *replica) *replica {
 func (f *fleet) newDisk(number int) *hook.Disk {
 	d := new(hook.Disk)
 	if number%2 == 0 {
-		d.Takes.Store(int64(f.mix.slowDisk))
+		d.Takes.Store(int64(f.config.slowDisk))
 	}
 	return d
 }
 
-// remove ends replicas at the same moment. Then nothing answers at their addresses.
-func (f *fleet) remove(how ending, list ...*replica) {
+// removeReplicas ends replicas at the same moment. Then nothing answers at their addresses.
+func (f *fleet) removeReplicas(how ending, list ...*replica) {
 	f.stopAll(list, how)
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -236,8 +236,8 @@ func (f *fleet) replicas() []*replica {
 
 func (f *fleet) anyReplica() *replica { return pick(f.rng, f.replicas()...) }
 
-// find returns the replica with an ID, or nil.
-func (f *fleet) find(id string) *replica {
+// findReplica returns the replica with an ID, or nil.
+func (f *fleet) findReplica(id string) *replica {
 	for _, r := range f.replicas() {
 		if r.id == id {
 			return r
@@ -276,20 +276,20 @@ func (f *fleet) options(r *replica) chubby.Options {
 		HeartbeatTimeout: r.version.heartbeat,
 		AutoReplace:      r.version.autoReplace,
 		CacheBytes:       r.version.cacheBytes,
-		ReleaseOnCrash:   f.mix.releaseOnCrash,
-		MaxLogBytes:      logMost,
-		Insecure:         !f.mix.secret,
+		ReleaseOnCrash:   f.config.releaseOnCrash,
+		MaxLogBytes:      logBytesMax,
+		Insecure:         !f.config.secret,
 	}
-	if f.mix.secret {
+	if f.config.secret {
 		o.Secret = bytes.Repeat([]byte("secret"), 6)
 	}
 	switch {
 	case r.spare.Load():
 		o.Join, o.Nonvoter = []string{serviceName + port}, true
-	case f.mix.noHairpin:
+	case f.config.noHairpin:
 		o.Join, o.Expect = []string{serviceName + port}, r.version.expect
 		o.Listen, o.Advertise = port, r.addr()
-	case f.mix.expect:
+	case f.config.expect:
 		o.Join, o.Expect = []string{serviceName + port}, r.version.expect
 		o.Listen = port
 	default:
@@ -303,10 +303,10 @@ func (f *fleet) options(r *replica) chubby.Options {
 	return o
 }
 
-// insist repeats an operator's call, through any node, until it succeeds. The weather ends if it
-// keeps the call from succeeding.
-func (f *fleet) insist(what string, call func(context.Context, *chubby.Node) error) {
-	f.note("%s", what)
+// retryOperatorCall repeats an operator's call, through any node, until it succeeds. The background
+// faults end if they keep the call from succeeding.
+func (f *fleet) retryOperatorCall(what string, call func(context.Context, *chubby.Node) error) {
+	f.logf("%s", what)
 	var err error
 	succeeds := func() bool {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -319,46 +319,47 @@ func (f *fleet) insist(what string, call func(context.Context, *chubby.Node) err
 		err = call(ctx, pick(f.rng, ready...).node)
 		return err == nil
 	}
-	if !f.await(succeeds) {
-		f.fatal("the operator cannot %s: %v", what, err)
+	if !f.awaitCondition(succeeds) {
+		f.fatalf("the operator cannot %s: %v", what, err)
 	}
 }
 
-// await reports whether a condition comes true: in the weather, or else within a minute after it.
-func (f *fleet) await(condition func() bool) bool {
-	if f.weather != nil && poll(30*time.Second, 100*time.Millisecond, condition) {
+// awaitCondition reports whether a condition comes true: within 30 s under the background faults,
+// or else within a minute after their end.
+func (f *fleet) awaitCondition(condition func() bool) bool {
+	if f.faults != nil && poll(30*time.Second, 100*time.Millisecond, condition) {
 		return true
 	}
-	f.stopWeather()
+	f.stopFaults()
 	return poll(healTime, 100*time.Millisecond, condition)
 }
 
 // sleep lets a random time pass, at most d.
 func (f *fleet) sleep(d time.Duration) { time.Sleep(upTo(f.rng, d)) }
 
-func (f *fleet) count(event string) {
+func (f *fleet) countEvent(event string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.mu.tally[event]++
 }
 
-func (f *fleet) note(format string, args ...any) {
+func (f *fleet) logf(format string, args ...any) {
 	line := fmt.Sprintf("%9.3fs ", time.Since(f.start).Seconds()) + fmt.Sprintf(format, args...)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.mu.timeline = append(f.mu.timeline, line)
 }
 
-// wrong fails the test. Any goroutine may call it.
-func (f *fleet) wrong(format string, args ...any) {
-	f.t.Errorf("%s at %v: %s", f.mix.shape, time.Since(f.start).Round(time.Millisecond), fmt.Sprintf(format, args...))
-	f.note("WRONG: "+format, args...)
+// errorf fails the test. Any goroutine may call it.
+func (f *fleet) errorf(format string, args ...any) {
+	f.t.Errorf("%s at %v: %s", f.config.shape, time.Since(f.start).Round(time.Millisecond), fmt.Sprintf(format, args...))
+	f.logf("WRONG: "+format, args...)
 }
 
-// fatal fails the test and ends the simulation. Only the operator may call it.
-func (f *fleet) fatal(format string, args ...any) {
-	f.wrong("%s: %s", f.step, fmt.Sprintf(format, args...))
-	f.note("%s", f.describe())
+// fatalf fails the test and ends the simulation. Only the operator may call it.
+func (f *fleet) fatalf(format string, args ...any) {
+	f.errorf("%s: %s", f.step, fmt.Sprintf(format, args...))
+	f.logf("%s", f.describeState())
 	f.t.FailNow()
 }
 

@@ -59,7 +59,7 @@ func operate(t *testing.T, seed uint64) Tally {
 	t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 		worked := spent()
 		defer func() {
-			t.Logf("%s of %d: %v of a processor", kind, f.mix.replicas, (spent() - worked).Round(time.Millisecond))
+			t.Logf("%s of %d: %v of a processor", kind, f.config.replicas, (spent() - worked).Round(time.Millisecond))
 			if t.Failed() || *live {
 				path := filepath.Join(*artifacts, fmt.Sprintf("chubby-operators-%d.txt", seed))
 				err := os.WriteFile(path, []byte(strings.Join(f.mu.timeline, "\n")+"\n"), 0o600)
@@ -86,7 +86,7 @@ func operatorEvents() []string {
 	for _, p := range promises {
 		events = append(events, "cashed "+p.name)
 	}
-	for _, g := range gusts {
+	for _, g := range transientFaults {
 		events = append(events, string(g.kind))
 	}
 	return events

@@ -18,10 +18,11 @@ import (
 	"github.com/chubbygo/chubby/internal/storage"
 )
 
-// dataDir followed by its ID is what the verdict takes for the directory of a replica with a disk.
+// dataDir followed by a replica's ID is the directory that the verdict shows for a replica with a
+// disk.
 const dataDir = "/data/"
 
-// verdict is what "chubby status" says with the addresses of all replicas.
+// verdict returns what "chubby status" says when it is given the addresses of all replicas.
 func (f *fleet) verdict() health.Report {
 	var answers []chubby.Probed
 	for _, r := range f.replicas() {
@@ -37,21 +38,22 @@ func (f *fleet) verdict() health.Report {
 	return health.Judge(answers, health.View{Now: time.Now()})
 }
 
-// heal ends the weather. The cell must be whole within a minute, by itself, with all its contents.
+// heal ends the background faults. The cell must then be whole within a minute, by itself, with all
+// its contents.
 func (f *fleet) heal() {
-	f.stopWeather()
+	f.stopFaults()
 	if err := f.awaitWhole(); err != nil {
-		f.fatal("the cell is not whole after %v: %v", healTime, err)
+		f.fatalf("the cell is not whole after %v: %v", healTime, err)
 	}
-	f.note("whole")
-	f.ledger.resume()
+	f.logf("whole")
+	f.ledger.forbidDataLoss()
 	for _, p := range f.processes() {
-		if err := f.audit(p); err != nil {
-			f.fatal("%s: %v", p.id, err)
+		if err := f.checkWrites(p); err != nil {
+			f.fatalf("%s: %v", p.id, err)
 		}
 	}
-	if err := f.goesOn(); err != nil {
-		f.fatal("the cell is whole, and takes no write: %v", err)
+	if err := f.checkCellTakesWrites(); err != nil {
+		f.fatalf("the cell is whole, and takes no write: %v", err)
 	}
 	if f.t.Failed() {
 		f.t.FailNow()
@@ -109,16 +111,16 @@ func (f *fleet) checkWhole() error {
 			return fmt.Errorf("status says: %s", found.Text)
 		}
 	}
-	if !f.ledger.led() {
+	if !f.ledger.hasLeader() {
 		return errors.New("nobody leads the service")
 	}
 	return nil
 }
 
-// cure is for a step after which the cell may be unable to heal by itself. If it is not whole after a
-// minute, the verdict must name a cure that the operator can apply.
-func (f *fleet) cure() {
-	f.stopWeather()
+// healWithCures is for a step after which the cell may be unable to heal by itself. If the cell is
+// not whole after a minute, the verdict must name a cure that the operator can apply.
+func (f *fleet) healWithCures() {
+	f.stopFaults()
 	for range 3 {
 		err := f.awaitWhole()
 		if err == nil {
@@ -126,21 +128,21 @@ func (f *fleet) cure() {
 		}
 		verdict := f.verdict()
 		if !slices.ContainsFunc(verdict.Findings, f.applyCure) {
-			f.fatal("%v, and status names no cure that can be applied: %+v", err, verdict.Findings)
+			f.fatalf("%v, and status names no cure that can be applied: %+v", err, verdict.Findings)
 		}
 	}
 }
 
-// applyCure does what a finding says, and reports whether it said something that can be done. It
-// reads the words as an operator does, who knows which machines and disks still exist.
+// applyCure does what a finding says, and reports whether that could be done. Like an operator, it
+// reads the finding's words, and knows which machines and disks still exist.
 func (f *fleet) applyCure(found health.Finding) bool {
 	if found.Advice {
 		return false
 	}
 	said := found.Text + ". " + found.Cure
 	apply := func(name string, cure func()) bool {
-		f.note("CURE %s: %s %v", name, said, found.Type)
-		f.count("cure: " + name)
+		f.logf("CURE %s: %s %v", name, said, found.Type)
+		f.countEvent("cure: " + name)
 		cure()
 		return true
 	}
@@ -158,10 +160,10 @@ func (f *fleet) applyCure(found health.Finding) bool {
 	}
 	switch words := strings.Fields(found.Type[0]); words[1] {
 	case "replace":
-		r := f.find(words[2])
+		r := f.findReplica(words[2])
 		return r != nil && apply("replace", func() { f.replaceMember(r) })
 	case "recover":
-		r := f.find(strings.TrimPrefix(words[2], dataDir))
+		r := f.findReplica(strings.TrimPrefix(words[2], dataDir))
 		return r != nil && apply("recover", func() { f.recoverFrom(r) })
 	}
 	return false
@@ -175,9 +177,9 @@ func (f *fleet) replaceMember(r *replica) {
 		r.setBack.Store(false)
 	}
 	f.startAll([]*replica{r})
-	f.insist("replace "+r.id, func(ctx context.Context, n *chubby.Node) error {
+	f.retryOperatorCall("replace "+r.id, func(ctx context.Context, n *chubby.Node) error {
 		err := n.ReplaceMember(ctx, r.id, nil)
-		if errors.Is(err, chubby.ErrConflict) && r.available(0) {
+		if errors.Is(err, chubby.ErrConflict) && r.isAvailable(0) {
 			return nil // an earlier call or AutoReplace did it
 		}
 		return err
@@ -199,11 +201,11 @@ func (f *fleet) recoverFrom(keeper *replica) {
 	}
 	err := recoverDisk(false)
 	if errors.Is(err, chubby.ErrConflict) {
-		f.count("recover needs LoseWrites")
+		f.countEvent("recover needs LoseWrites")
 		err = recoverDisk(true)
 	}
 	if err != nil {
-		f.fatal("recover %s: %v", keeper, err)
+		f.fatalf("recover %s: %v", keeper, err)
 	}
 	keeper.spare.Store(false)
 	f.startAll([]*replica{keeper})
@@ -214,12 +216,13 @@ func (f *fleet) recoverFrom(keeper *replica) {
 	f.startAll(f.replicas())
 }
 
-// describe tells how each replica is, and the verdict.
-func (f *fleet) describe() string {
+// describeState returns the status of each replica, and the verdict.
+func (f *fleet) describeState() string {
 	var b strings.Builder
 	for _, p := range f.processes() {
 		s := p.node.Status()
-		fmt.Fprintf(&b, "\n  %s: %s of %.8s in term %d, witness %+v, waits for %q, members", p.id, s.Role, s.CellID, s.Term, s.Witness, s.Waits)
+		fmt.Fprintf(&b, "\n  %s: %s of %.8s in term %d, witness %+v, waits for %q, members",
+			p.id, s.Role, s.CellID, s.Term, s.Witness, s.Waits)
 		for _, m := range s.Members {
 			fmt.Fprintf(&b, " %s/%v", m.ID, m.Voter)
 		}

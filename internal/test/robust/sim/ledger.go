@@ -12,55 +12,55 @@ import (
 )
 
 const (
-	ledgerDir = "/ledger" // has a file for each write
-	ledgerHot = "/hot"    // is written and read all the time, so that caches have it
+	ledgerDir = "/ledger" // the directory with a file for each write
+	ledgerHot = "/hot"    // a file that is written and read all the time, so that caches have it
 )
 
-// ledger knows what the programs of a fleet were told, and checks each later answer against it. It
-// is safe for concurrent use.
+// ledger records what the programs of a fleet were told, and checks each later answer against that.
+// It is safe for concurrent use.
 type ledger struct {
-	wrong func(format string, args ...any)
+	errorf func(format string, args ...any)
 
-	mu       sync.Mutex
-	excused  bool // the cell may lose its contents, and nodes may stop
-	era      int  // grows with each change of excused: only calls within one era are judged
-	split    bool // the store of the witness went back, so that two nodes may lead
-	writes   int
-	acked    []string // paths below ledgerDir
-	revision uint64   // the newest that a writer of ledgerHot was told
-	leaders  map[*process]context.Context
-	resource fence.Guard
+	mu          sync.Mutex
+	lossAllowed bool // the cell may lose its contents, and nodes may stop
+	era         int  // grows with each change of lossAllowed; only calls within one era are checked
+	split       bool // the store of the witness went back, so that two nodes may lead
+	writes      int
+	acked       []string // paths below ledgerDir
+	revision    uint64   // the newest acknowledged revision of ledgerHot
+	leaders     map[*process]context.Context
+	resource    fence.Guard
 }
 
-// excuse begins a time in which the docs promise nothing about the cell's contents.
-func (l *ledger) excuse() {
+// allowDataLoss begins a time in which the docs promise nothing about the cell's contents.
+func (l *ledger) allowDataLoss() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.excused, l.acked, l.revision = true, nil, 0
+	l.lossAllowed, l.acked, l.revision = true, nil, 0
 	l.era++
 }
 
-// resume ends that time.
-func (l *ledger) resume() {
+// forbidDataLoss ends the time that allowDataLoss began.
+func (l *ledger) forbidDataLoss() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.excused {
-		l.excused = false
+	if l.lossAllowed {
+		l.lossAllowed = false
 		l.era++
 	}
 }
 
-// judge calls f with l.mu held, unless the ledger was excused at some time since era.
-func (l *ledger) judge(era int, f func()) {
+// runIfChecked calls f with l.mu held, unless data loss was allowed at some time since era.
+func (l *ledger) runIfChecked(era int, f func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.excused && l.era == era {
+	if !l.lossAllowed && l.era == era {
 		f()
 	}
 }
 
-// write adds a file, or changes and reads the hot one. It returns nil if the cell took a write.
-func (l *ledger) write(ctx context.Context, p *process) error {
+// writeOnce adds a file, or reads and changes ledgerHot. It returns nil if the cell took a write.
+func (l *ledger) writeOnce(ctx context.Context, p *process) error {
 	l.mu.Lock()
 	l.writes++
 	number, era, newest := l.writes, l.era, l.revision
@@ -69,29 +69,29 @@ func (l *ledger) write(ctx context.Context, p *process) error {
 		path := fmt.Sprint(ledgerDir, "/", number)
 		_, err := p.node.Set(ctx, path, nil)
 		if err == nil {
-			l.judge(era, func() { l.acked = append(l.acked, path) })
+			l.runIfChecked(era, func() { l.acked = append(l.acked, path) })
 		}
 		return err
 	}
 	for range 2 { // a node caches what it reads twice
 		e, err := p.node.Get(ctx, ledgerHot)
 		if (err == nil || errors.Is(err, chubby.ErrNotFound)) && e.Stat.Revision < newest {
-			l.judge(era, func() {
-				l.wrong("%s reads revision %d after %d was acknowledged", p.id, e.Stat.Revision, newest)
-				l.revision = 0 // once is enough
+			l.runIfChecked(era, func() {
+				l.errorf("%s reads revision %d after %d was acknowledged", p.id, e.Stat.Revision, newest)
+				l.revision = 0 // report it only once
 			})
 			break
 		}
 	}
 	s, err := p.node.Set(ctx, ledgerHot, nil)
 	if err == nil {
-		l.judge(era, func() { l.revision = max(l.revision, s.Revision) })
+		l.runIfChecked(era, func() { l.revision = max(l.revision, s.Revision) })
 	}
 	return err
 }
 
-// audit returns an error if a node lacks an acknowledged write, or cannot tell.
-func (l *ledger) audit(ctx context.Context, p *process) error {
+// checkWrites returns an error if a node lacks an acknowledged write, or cannot tell.
+func (l *ledger) checkWrites(ctx context.Context, p *process) error {
 	l.mu.Lock()
 	acked := slices.Clone(l.acked)
 	l.mu.Unlock()
@@ -110,18 +110,19 @@ func (l *ledger) audit(ctx context.Context, p *process) error {
 	return p.node.Check(ctx)
 }
 
-// lead is the work of the service's leader, until ctx ends. No other live process may lead
-// meanwhile, and a resource must accept the sequencer. Both hold even when the contents are lost.
-func (l *ledger) lead(ctx context.Context, p *process, s chubby.Sequencer) {
+// leadService is the work of the service's leader, until ctx ends. No other live process may lead
+// meanwhile, and a resource must accept the sequencer. Both rules hold even if the contents are
+// lost.
+func (l *ledger) leadService(ctx context.Context, p *process, s chubby.Sequencer) {
 	l.mu.Lock()
 	judged := !l.split && !p.link.dead.Load()
 	for other, work := range l.leaders {
 		if judged && work.Err() == nil && !other.link.dead.Load() {
-			l.wrong("%s and %s lead the service at the same time", other.id, p.id)
+			l.errorf("%s and %s lead the service at the same time", other.id, p.id)
 		}
 	}
 	if err := l.resource.Check(s); judged && err != nil {
-		l.wrong("a resource refuses %s, which was just elected: %v", p.id, err)
+		l.errorf("a resource refuses %s, which was just elected: %v", p.id, err)
 	}
 	if l.leaders == nil {
 		l.leaders = make(map[*process]context.Context)
@@ -134,22 +135,22 @@ func (l *ledger) lead(ctx context.Context, p *process, s chubby.Sequencer) {
 	delete(l.leaders, p)
 }
 
-// led reports whether the service has a leader.
-func (l *ledger) led() bool {
+// hasLeader reports whether the service has a leader.
+func (l *ledger) hasLeader() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return len(l.leaders) > 0
 }
 
-func (l *ledger) isExcused() bool {
+func (l *ledger) isDataLossAllowed() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.excused
+	return l.lossAllowed
 }
 
-// allowTwoLeaders excuses the cell for good, and also from having one leader.
+// allowTwoLeaders allows data loss, and also two leaders of the service, for the rest of the run.
 func (l *ledger) allowTwoLeaders() {
-	l.excuse()
+	l.allowDataLoss()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.split = true

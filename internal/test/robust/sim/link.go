@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	serviceName = "orders" // has the addresses of all replicas of a fleet
+	serviceName = "orders" // the DNS name with the addresses of all replicas of a fleet
 	port        = ":8900"
 )
 
@@ -22,8 +22,8 @@ var (
 	errReadOnly = errors.New("status 403 AccessDenied")
 )
 
-// link is all that one process of a fleet has of the world: its chubby.Network, and its
-// chubby.Witness. A node needs some time to stop, so the link is what dies at once.
+// link connects one process of a fleet to the world: it is the process's chubby.Network and
+// chubby.Witness. A node needs some time to stop, so a kill cuts the link at once.
 type link struct {
 	fleet   *fleet
 	replica *replica
@@ -32,8 +32,9 @@ type link struct {
 	hang    atomic.Bool // the next request to the register gets no answer
 }
 
-// cut lets nothing out any more. With silent, the peers do not even learn that connections end.
-func (l *link) cut(silent bool) {
+// disconnect stops all of the process's traffic. With silent, the peers do not learn that the
+// connections have ended.
+func (l *link) disconnect(silent bool) {
 	l.dead.Store(true)
 	if !silent && l.leaveProof() {
 		return
@@ -54,7 +55,7 @@ func (l *link) LookupHost(_ context.Context, name string) (hook.Hosts, error) {
 	f := l.fleet
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if time.Since(f.mu.namedAt) >= f.mix.nameTTL {
+	if time.Since(f.mu.namedAt) >= f.config.nameTTL {
 		f.mu.named, f.mu.namedAt = nil, time.Now()
 		for _, r := range f.mu.replicas {
 			f.mu.named = append(f.mu.named, r.host)
@@ -71,7 +72,7 @@ func (l *link) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	switch {
 	case l.dead.Load():
 		return nil, errDead
-	case !exists, l.fleet.mix.noHairpin && addr == l.replica.addr():
+	case !exists, l.fleet.config.noHairpin && addr == l.replica.addr():
 		pause(ctx, 10*time.Second)
 		return nil, errors.Join(ctx.Err(), memnet.ErrTimeout)
 	}
@@ -138,7 +139,7 @@ func (l *link) reachRegister(ctx context.Context) error {
 		return errDead
 	}
 	if l.hang.Swap(false) {
-		l.fleet.note("a request of %s to the register gets no answer", l.replica)
+		l.fleet.logf("a request of %s to the register gets no answer", l.replica)
 		<-ctx.Done()
 		return ctx.Err()
 	}

@@ -10,26 +10,28 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// outside is what befalls the ways between machines beyond what memnet does.
-type outside struct {
-	narrow atomic.Pointer[string] // the machine whose large messages are lost
-	names  atomic.Int64           // how long the name service takes for an answer, in nanoseconds
+// networkFaults are the faults of the network that memnet does not simulate.
+type networkFaults struct {
+	narrowHost atomic.Pointer[string] // the machine whose large messages are lost
+	nameDelay  atomic.Int64           // how long the name service takes for an answer, in nanoseconds
 }
 
-// narrowest is the size from which on messages are lost on a way that is too narrow for them.
-const narrowest = 1300
+// packetBytesMax is the size of the largest write that gets through a network that loses large
+// packets.
+const packetBytesMax = 1300
 
-// machine is the network as one machine has it.
+// machine is the network as one machine sees it, with networkFaults.
 type machine struct {
 	chubby.Network
-	name string
-	out  *outside
+	name   string
+	faults *networkFaults
 }
 
 // LookupHost makes the transport look names up as it does for TCP.
 func (m machine) LookupHost(ctx context.Context, host string) (hook.Hosts, error) {
-	if d := m.out.names.Load(); d > 0 {
-		if pause(ctx, time.Duration(d)); ctx.Err() != nil {
+	if d := m.faults.nameDelay.Load(); d > 0 {
+		pause(ctx, time.Duration(d))
+		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
 	}
@@ -41,7 +43,7 @@ func (m machine) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &way{Conn: c, from: m}, nil
+	return &lossyConn{Conn: c, from: m}, nil
 }
 
 func (m machine) Listen(ctx context.Context, addr string) (net.Listener, error) {
@@ -49,31 +51,32 @@ func (m machine) Listen(ctx context.Context, addr string) (net.Listener, error) 
 	if err != nil {
 		return nil, err
 	}
-	return door{l, m}, nil
+	return lossyListener{l, m}, nil
 }
 
-type door struct {
+type lossyListener struct {
 	net.Listener
 	m machine
 }
 
-func (d door) Accept() (net.Conn, error) {
+func (d lossyListener) Accept() (net.Conn, error) {
 	c, err := d.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return &way{Conn: c, from: d.m}, nil
+	return &lossyConn{Conn: c, from: d.m}, nil
 }
 
-// way is a machine's end of a stream. What is lost is sent again and again, so nothing more gets through on it.
-type way struct {
+// lossyConn is a machine's end of a stream. After a large write is lost, nothing more gets through,
+// because TCP would resend that packet for ever.
+type lossyConn struct {
 	net.Conn
 	from  machine
 	stuck atomic.Bool
 }
 
-func (w *way) Write(b []byte) (int, error) {
-	if n := w.from.out.narrow.Load(); n != nil && *n == w.from.name && len(b) > narrowest {
+func (w *lossyConn) Write(b []byte) (int, error) {
+	if n := w.from.faults.narrowHost.Load(); n != nil && *n == w.from.name && len(b) > packetBytesMax {
 		w.stuck.Store(true)
 	}
 	if w.stuck.Load() {

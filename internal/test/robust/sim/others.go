@@ -15,11 +15,12 @@ import (
 	"github.com/chubbygo/chubby/internal/node/member"
 )
 
-// Faults that come from somebody beside the cell and its callers, or from two things that each are in order.
+// This file has faults that involve other cells or extra clients, and faults in which two ordinary
+// events overlap.
 
-// usurp has the only node of another cell, with the same name, listen at the address of node i, which is down. Nobody who
-// belongs to this cell may take that one for it.
-func (r *run) usurp(i int, d time.Duration) bool {
+// runForeignCell runs the only node of another cell with the same name at the address of node i,
+// which is down. No member or client of this cell may take that node for node i.
+func (r *run) runForeignCell(i int, d time.Duration) bool {
 	id := fmt.Sprint("n", i)
 	other, err := chubby.Open(chubby.Options{ID: "other", Cell: "test", Listen: id + ":1", Network: r.net.Host(id)})
 	if err != nil {
@@ -44,9 +45,9 @@ func (r *run) usurp(i int, d time.Duration) bool {
 	return true
 }
 
-// overtake has a node hold up a snapshot of its own until it has got a newer one from the cell leader. Then it must go on from
-// that one, by itself: nobody starts it again.
-func (r *run) overtake(f Fault) bool {
+// overtakeSnapshot delays a node's own snapshot until the node has got a newer one from the cell
+// leader. The node must then continue from the newer snapshot, without a restart.
+func (r *run) overtakeSnapshot(f Fault) bool {
 	defer r.alone()()
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
@@ -57,27 +58,28 @@ func (r *run) overtake(f Fault) bool {
 	s.linger.Store(true)
 	defer s.linger.Store(false)
 	written := make(chan error, 1)
-	go func() { written <- r.cell.Node(f.Node).Snapshot(ctx) }() // which fails if it is overtaken
+	go func() { written <- r.cell.Node(f.Node).Snapshot(ctx) }() // the snapshot fails if it is overtaken
 	time.Sleep(f.For / 10)
 	r.cell.Partition([]int{f.Node})
-	for range overtakeWrites { // so that what the node lacks is in no log
+	for range overtakeWrites { // so that no log has the entries that the node lacks
 		write, cancel := context.WithTimeout(ctx, time.Second)
-		_, err := r.place((f.Node+1)%r.plan.Nodes).Set(write, "/overtake", make([]byte, logMost/overtakeWrites))
+		_, err := r.place((f.Node+1)%r.plan.Nodes).Set(write, "/overtake", make([]byte, logBytesMax/overtakeWrites))
 		cancel()
-		if r.outcome(err); err != nil {
+		r.outcome(err)
+		if err != nil {
 			break
 		}
 	}
 	for i := range r.plan.Nodes {
 		if i != f.Node {
-			_ = r.cell.Node(i).Snapshot(ctx) // it need not be the leader's
+			_ = r.cell.Node(i).Snapshot(ctx) // only the leader's snapshot matters
 			r.net.Reset(id, fmt.Sprint("n", i))
 		}
 	}
 	r.cell.Heal()
 	<-written
-	time.Sleep(20 * time.Millisecond) // in which raft notes it
-	if now, newest := covered(r.cell.Node(f.Node)), s.newest.Swap(0); now < newest {
+	time.Sleep(20 * time.Millisecond) // lets raft record the snapshot
+	if now, newest := lastSnapshotIndex(r.cell.Node(f.Node)), s.newest.Swap(0); now < newest {
 		r.fail("raft at %s went back from the snapshot of entry %d to that of %d", id, newest, now)
 	}
 	r.insist("a read at "+id+" after two snapshots at once", func(ctx context.Context) error {
@@ -87,59 +89,61 @@ func (r *run) overtake(f Fault) bool {
 	return true
 }
 
-// holdUp keeps a node's own snapshot from its disk until a newer state has come from the cell leader, or does not seem to come.
-func (r *run) holdUp(s *seat) {
+// delaySnapshot keeps a node's own snapshot from its disk until a newer state has come from the
+// cell leader, for at most 5 s.
+func (r *run) delaySnapshot(s *seat) {
 	for end, before := time.Now().Add(5*time.Second), s.taken.Load(); time.Now().Before(end); {
 		came := s.taken.Load() != before
 		time.Sleep(20 * time.Millisecond)
 		if came {
 			r.count("snapshot overtaken")
-			s.newest.Store(covered(r.cell.Node(int(s.id[1] - '0'))))
+			s.newest.Store(lastSnapshotIndex(r.cell.Node(int(s.id[1] - '0'))))
 			return
 		}
 	}
 }
 
-// covered is the last entry of the newest snapshot that a node's raft knows of.
-func covered(n *chubby.Node) uint64 {
+// lastSnapshotIndex returns the last entry of the newest snapshot that a node's raft knows.
+func lastSnapshotIndex(n *chubby.Node) uint64 {
 	index, _ := strconv.ParseUint(hook.Part[*member.Node](n).Raft().Stats()["last_snapshot_index"], 10, 64)
 	return index
 }
 
 const (
-	logMost        = 64 << 10 // Options.MaxLogBytes
-	overtakeWrites = 80       // more than entries stay behind a snapshot
+	logBytesMax    = 64 << 10 // Options.MaxLogBytes
+	overtakeWrites = 80       // more than the number of entries that stay behind a snapshot
 )
 
-// mortal is the network of a client that can die without a word.
-type mortal struct {
+// killableNetwork is the network of a client whose machine can die silently.
+type killableNetwork struct {
 	chubby.Network
 	dead atomic.Bool
 }
 
-func (m *mortal) Dial(ctx context.Context, addr string) (net.Conn, error) {
+func (m *killableNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if m.dead.Load() {
 		return nil, errors.New("this machine is gone")
 	}
 	return m.Network.Dial(ctx, addr)
 }
 
-// abandon lets a client die that caches what others write, while the cell has no other trouble. Who writes that waits for the
-// client's lease to end. Nobody else does: least of all who gives a lock back, and who waits for it, through the same node.
-func (r *run) abandon() {
+// killCachingClient kills a client that caches files that others write, while the cell has no other
+// fault. The writers of these files wait for the end of the client's cache lease. No other call may
+// wait, above all not an Unlock through the same node, or the next holder of that lock.
+func (r *run) killCachingClient() {
 	const soon = 500 * time.Millisecond
 	lead, begun := r.leader(), r.begun.Load()
 	if lead < 0 || r.underWay.Load() > 0 {
-		return // what began before the calm is not over yet
+		return // an earlier fault is not over yet
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	follower, term := r.place((lead+1)%r.plan.Nodes), r.term()
-	client, die, err := r.dialMortal(ctx)
+	client, die, err := r.dialKillable(ctx)
 	if err != nil {
 		return
 	}
-	defer client.Close() // it has nobody left to tell
+	defer client.Close() // the client reaches no member by then
 	defer die()
 	const files = 8
 	hot := func(i int) string { return fmt.Sprint("/kept/", i) }
@@ -164,7 +168,7 @@ func (r *run) abandon() {
 		l, err := r.place(lead).Lock(ctx, "/handed/over")
 		g := grant{time.Now(), err}
 		if err == nil {
-			_ = l.Unlock(ctx) // its session may end by then
+			_ = l.Unlock(ctx) // the session may have ended
 		}
 		next <- g
 	}()
@@ -176,25 +180,29 @@ func (r *run) abandon() {
 			_, err := follower.Set(ctx, hot(i), []byte("new"))
 			r.outcome(err)
 		})
-		time.Sleep(5 * time.Millisecond) // each goes alone
+		time.Sleep(5 * time.Millisecond) // so that each write is forwarded in its own frame
 	}
 	start := time.Now()
 	err = held.Unlock(ctx)
 	took, g := time.Since(start), <-next
 	writers.Wait()
-	if r.begun.Load() != begun || r.term() != term || held.GoneReason() != nil && !errors.Is(held.GoneReason(), chubby.ErrNotHeld) {
+	if r.begun.Load() != begun || r.term() != term ||
+		held.GoneReason() != nil && !errors.Is(held.GoneReason(), chubby.ErrNotHeld) {
 		return // there was other trouble
 	}
 	if handed := g.at.Sub(start); err != nil || g.err != nil || max(took, handed) > soon {
-		r.fail("beside writes that wait for a dead client, Unlock took %v (%v), and the next holder had the lock after %v (%v)", took, err, handed, g.err)
+		r.fail("beside writes that wait for a dead client, Unlock took %v (%v), "+
+			"and the next holder had the lock after %v (%v)",
+			took, err, handed, g.err)
 	}
 	r.count("caching client lost")
 }
 
-// dialMortal gives a client of its own machine, which caches, and what ends that machine without a word to anybody.
-func (r *run) dialMortal(ctx context.Context) (c *chubby.Client, die func(), err error) {
+// dialKillable returns a caching client on a machine of its own, and a function that kills that
+// machine silently.
+func (r *run) dialKillable(ctx context.Context) (c *chubby.Client, die func(), err error) {
 	const host = "mortal"
-	network := &mortal{Network: r.net.Host(host)}
+	network := &killableNetwork{Network: r.net.Host(host)}
 	c, err = r.dial(ctx, host, network, 0, r.plan.Nodes)
 	return c, func() {
 		network.dead.Store(true)
@@ -204,12 +212,15 @@ func (r *run) dialMortal(ctx context.Context) (c *chubby.Client, die func(), err
 	}, err
 }
 
-// dial gives a client on a machine of its own, which knows the members from first on, as many as n.
+// dial returns a client on a machine of its own. The client knows the addresses of n members,
+// beginning with number first.
 func (r *run) dial(ctx context.Context, host string, network chubby.Network, first, n int) (*chubby.Client, error) {
 	return r.dialWith(ctx, host, network, first, n, func(*chubby.DialOptions) {})
 }
 
-func (r *run) dialWith(ctx context.Context, host string, network chubby.Network, first, n int, change func(*chubby.DialOptions)) (*chubby.Client, error) {
+func (r *run) dialWith(
+	ctx context.Context, host string, network chubby.Network, first, n int, change func(*chubby.DialOptions),
+) (*chubby.Client, error) {
 	r.net.Roam(host)
 	addrs := make([]string, n)
 	for i := range addrs {
@@ -220,9 +231,10 @@ func (r *run) dialWith(ctx context.Context, host string, network chubby.Network,
 	return chubby.Dial(ctx, o)
 }
 
-// fill has a client lose its home while no member has a place for its calls: other clients' writes, which wait for disks, have
-// them all. What it waits for and what it watches goes on all the same.
-func (r *run) fill(f Fault) bool {
+// overloadNewHome makes a client lose its home member while all members are overloaded by other
+// clients' writes, which wait for stalled disks. The client's waiting Lock and its watches must
+// continue.
+func (r *run) overloadNewHome(f Fault) bool {
 	defer r.alone()()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -247,7 +259,8 @@ func (r *run) fill(f Fault) bool {
 	}
 	waits.Go(func() {
 		l, err := c.Lock(ctx, fullLock)
-		if ends("Lock", err); err == nil {
+		ends("Lock", err)
+		if err == nil {
 			_ = l.Unlock(ctx) // its session may have ended
 		}
 	})
@@ -270,7 +283,7 @@ func (r *run) fill(f Fault) bool {
 			continue
 		}
 		defer c.Close()
-		if _, err := c.Set(ctx, fullFile, nil); err == nil { // it has a session now
+		if _, err := c.Set(ctx, fullFile, nil); err == nil { // the client has a session now
 			others = append(others, c)
 		}
 	}

@@ -16,14 +16,14 @@ func (f *fleet) flapLine() {
 		f.sleep(2 * time.Second)
 	}
 	f.lastLoss = time.Now()
-	f.mayCash()
+	f.maybeTestPromise()
 }
 
 // deleteRegister deletes the witness's value, as the docs demand after its store was restored.
 func (f *fleet) deleteRegister() {
-	f.register.replace(nil)
+	f.register.replaceValue(nil)
 	time.Sleep(15 * time.Second) // the cell leader reads the register every 10 s
-	f.mayCash()
+	f.maybeTestPromise()
 }
 
 // denyWrites restarts a node with credentials that can only read the register.
@@ -33,8 +33,8 @@ func (f *fleet) denyWrites() {
 	r.readOnly.Store(true)
 	f.startAll([]*replica{r})
 	time.Sleep(healTime)
-	f.cash(verdictPromise, nil)
-	f.cure()
+	f.testPromise(verdictPromise, nil)
+	f.healWithCures()
 	r.readOnly.Store(false)
 }
 
@@ -48,7 +48,7 @@ func (f *fleet) startOldDisk() {
 	f.startAll(pair)
 	f.heal()
 	for _, to := range []*replica{other, old, other, old} {
-		f.insist("hand the cell to "+to.id, func(ctx context.Context, n *chubby.Node) error {
+		f.retryOperatorCall("hand the cell to "+to.id, func(ctx context.Context, n *chubby.Node) error {
 			return n.TransferLeadership(ctx, to.id)
 		})
 	}
@@ -60,32 +60,32 @@ func (f *fleet) startOldDisk() {
 	f.startAll([]*replica{old})
 	f.sleep(10 * time.Second)
 	f.startAll(pair)
-	f.cure()
+	f.healWithCures()
 }
 
 // setStoreBack restores the witness's store while one node goes on alone, and starts the other node
 // behind a broken line. Both may lead for a moment. Then the first reads the register, and stops.
 func (f *fleet) setStoreBack() {
 	pair := shuffled(f.rng, f.replicas())
-	backup, _, _ := f.register.Load(context.Background()) // the weather is calm
+	backup, _, _ := f.register.Load(context.Background()) // cannot fail, because the background faults are off
 	f.stop(pair[1], killed)
-	if err := f.goesOn(); err != nil {
-		f.fatal("%s was killed, and the other node does not go on: %v", pair[1], err)
+	if err := f.checkCellTakesWrites(); err != nil {
+		f.fatalf("%s was killed, and the other node does not go on: %v", pair[1], err)
 	}
 	f.ledger.allowTwoLeaders()
 	f.net.Partition([]string{pair[0].host})
-	f.register.replace(backup)
+	f.register.replaceValue(backup)
 	f.startAll(pair)
 	time.Sleep(30 * time.Second)
 	writers := 0
 	for _, p := range f.processes() {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-		if f.ledger.write(ctx, p) == nil {
+		if f.ledger.writeOnce(ctx, p) == nil {
 			writers++
 		}
 		cancel()
 	}
 	if writers > 1 {
-		f.fatal("30 s after the store was set back, both nodes take writes")
+		f.fatalf("30 s after the store was set back, both nodes take writes")
 	}
 }

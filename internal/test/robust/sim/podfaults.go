@@ -10,43 +10,44 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// simulate founds the cell in a bad hour, and then has one accident after the other happen to it. After each, all is well again.
-func (s *set) simulate() {
+// simulate founds the cell under faults, and then causes four accidents. After each one the cell
+// must heal.
+func (s *podSet) simulate() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var writer sync.WaitGroup
-	rng, first := rand.New(rand.NewPCG(s.rng.Uint64(), 0)), s.pods[:s.first:s.first]
-	writer.Go(func() { s.write(ctx, rng, first) })
+	rng, first := rand.New(rand.NewPCG(s.rng.Uint64(), 0)), s.pods[:s.founders:s.founders]
+	writer.Go(func() { s.writeFiles(ctx, rng, first) })
 	defer func() {
 		cancel()
 		writer.Wait()
 		for _, p := range s.pods {
-			s.down(p)
+			s.stopPod(p)
 		}
 	}()
-	s.found()
-	if !s.settle("founding") {
+	s.foundCell()
+	if !s.awaitHealed("founding") {
 		return
 	}
 	for range 4 {
 		a := accidents[s.rng.IntN(len(accidents))]
-		s.note("%s", a.name)
+		s.logf("%s", a.name)
 		s.tally[a.name]++
-		a.happens(s)
-		if !s.settle(a.name) {
+		a.cause(s)
+		if !s.awaitHealed(a.name) {
 			return
 		}
 	}
 }
 
-// found starts the pods for the first time, together or one after the other, while they stop, lose a volume, get it back, or find a
-// stranger at the address of another.
-func (s *set) found() {
+// foundCell starts the pods for the first time, together or one after the other. Meanwhile pods
+// stop, one may lose its volume, and a node of another cell may take a pod's address.
+func (s *podSet) foundCell() {
 	if s.rng.IntN(3) == 0 {
 		s.tally["ordered start"]++
-		s.up(s.pods[0])
+		s.startPod(s.pods[0])
 		s.sleep(10 * time.Second)
 		if st := s.node(s.pods[0]).Status(); st.Ready || st.Waits == "" {
-			s.wrong("the first pod alone is ready: %v, and waits for %q", st.Ready, st.Waits)
+			s.errorf("the first pod alone is ready: %v, and waits for %q", st.Ready, st.Waits)
 		}
 	} else {
 		s.tally["parallel start"]++
@@ -54,183 +55,190 @@ func (s *set) found() {
 	var stranger *chubby.Node
 	lost := false
 	for range 3 + s.rng.IntN(12) {
-		p := s.pods[s.rng.IntN(s.first)]
+		p := s.pods[s.rng.IntN(s.founders)]
 		switch s.rng.IntN(8) {
 		default:
-			s.up(p)
+			s.startPod(p)
 		case 0:
-			s.down(p)
+			s.stopPod(p)
 		case 1:
 			if !lost {
-				s.note("%s loses its volume", p.id)
+				s.logf("%s loses its volume", p.id)
 				s.tally["volume lost while founding"]++
 				lost = true
-				s.down(p)
-				s.lose(p)
-				s.up(p)
+				s.stopPod(p)
+				s.loseVolume(p)
+				s.startPod(p)
 			}
 		case 2:
 			if stranger == nil && s.node(p) == nil {
 				s.tally["stranger while founding"]++
-				stranger = s.stranger(p)
-				defer func() { s.dismiss(stranger) }()
+				stranger = s.startStranger(p)
+				defer func() { s.stopStranger(stranger) }()
 				s.sleep(3 * time.Second)
-				s.dismiss(stranger)
+				s.stopStranger(stranger)
 			}
 		case 3:
 			for _, q := range s.pods {
-				s.up(q)
+				s.startPod(q)
 			}
 		}
 		s.sleep([]time.Duration{10 * time.Millisecond, 300 * time.Millisecond, 3 * time.Second}[s.rng.IntN(3)])
 	}
 }
 
-// sleep passes a time up to d.
-func (s *set) sleep(d time.Duration) { time.Sleep(upTo(s.rng, d)) }
+// sleep lets a random time pass, at most d.
+func (s *podSet) sleep(d time.Duration) { time.Sleep(upTo(s.rng, d)) }
 
-// stranger is the only node of another cell with the same name, at the address of a pod that is down. Its ID is another one: a node
-// that has the right ID at the right address and began a cell alone is one that was recovered, and is to be joined.
-func (s *set) stranger(p *pod) *chubby.Node {
-	s.note("a stranger has the address of %s", p.id)
-	n, err := chubby.Open(chubby.Options{ID: "other", Cell: "test", Listen: s.host(p) + ":1", Network: s.net.Host(s.host(p)), Hooks: &hook.Hooks{Disk: new(hook.Disk)}})
+// startStranger runs the only node of another cell with the same name, at the address of a pod that
+// is down. The stranger has another ID than the pod: a node with the right ID and address that
+// began a cell alone counts as recovered, and the others would join it.
+func (s *podSet) startStranger(p *pod) *chubby.Node {
+	s.logf("a stranger has the address of %s", p.id)
+	n, err := chubby.Open(chubby.Options{
+		ID:      "other",
+		Cell:    "test",
+		Listen:  s.hostName(p) + ":1",
+		Network: s.net.Host(s.hostName(p)),
+		Hooks:   &hook.Hooks{Disk: new(hook.Disk)},
+	})
 	if err != nil {
-		s.wrong("a stranger at the address of %s: %v", p.id, err)
+		s.errorf("a stranger at the address of %s: %v", p.id, err)
 		return nil
 	}
 	return n
 }
 
-// dismiss ends a stranger, with whom nobody may have had to do.
-func (s *set) dismiss(n *chubby.Node) {
+// stopStranger closes a node of another cell, and checks that no pod has joined it.
+func (s *podSet) stopStranger(n *chubby.Node) {
 	if n == nil || n.Status().Role == chubby.RoleStopped {
 		return
 	}
 	if st := n.Status(); len(st.Members) != 1 {
-		s.wrong("somebody joined the cell of a stranger: %+v", st.Members)
+		s.errorf("somebody joined the cell of a stranger: %+v", st.Members)
 	}
 	if err := n.Close(); err != nil {
-		s.wrong("a stranger: %v", err)
+		s.errorf("a stranger: %v", err)
 	}
-	s.note("the stranger has gone")
+	s.logf("the stranger has gone")
 }
 
-// accident is what happens to a cell that is well. It ends in a state from which the cell must heal alone.
+// accident is an event that happens to a healthy cell. Afterwards the cell must heal by itself.
 type accident struct {
-	name    string
-	happens func(*set)
+	name  string
+	cause func(*podSet)
 }
 
 var accidents = []accident{
-	{"volume lost", func(s *set) {
-		p := s.any()
-		s.down(p)
-		s.lose(p)
+	{"volume lost", func(s *podSet) {
+		p := s.randomPod()
+		s.stopPod(p)
+		s.loseVolume(p)
 	}},
-	{"volume lost and back at once", func(s *set) {
-		p := s.any()
-		s.down(p)
-		s.lose(p)
-		s.up(p)
+	{"volume lost and back at once", func(s *podSet) {
+		p := s.randomPod()
+		s.stopPod(p)
+		s.loseVolume(p)
+		s.startPod(p)
 		s.sleep(autoReplace / 2)
-		s.down(p)
-		p.disk, p.shelf = p.shelf, nil
+		s.stopPod(p)
+		p.disk, p.oldDisk = p.oldDisk, nil
 	}},
-	{"old volume back", func(s *set) {
-		p := s.any()
-		s.down(p)
-		s.lose(p)
-		if s.settle("volume lost") {
-			s.down(p)
-			p.disk, p.shelf = p.shelf, nil
+	{"old volume back", func(s *podSet) {
+		p := s.randomPod()
+		s.stopPod(p)
+		s.loseVolume(p)
+		if s.awaitHealed("volume lost") {
+			s.stopPod(p)
+			p.disk, p.oldDisk = p.oldDisk, nil
 		}
 	}},
-	{"address of a stranger", func(s *set) {
-		p := s.any()
-		s.down(p)
-		n := s.stranger(p)
+	{"address of a stranger", func(s *podSet) {
+		p := s.randomPod()
+		s.stopPod(p)
+		n := s.startStranger(p)
 		s.sleep(autoReplace / 2)
-		s.dismiss(n)
+		s.stopStranger(n)
 	}},
-	{"volume lost beside a stranger", func(s *set) {
-		p, q := s.any(), s.any()
+	{"volume lost beside a stranger", func(s *podSet) {
+		p, q := s.randomPod(), s.randomPod()
 		if p == q {
 			return
 		}
-		s.down(p)
-		s.lose(p)
-		s.down(q)
-		n := s.stranger(q)
-		s.up(p)
+		s.stopPod(p)
+		s.loseVolume(p)
+		s.stopPod(q)
+		n := s.startStranger(q)
+		s.startPod(p)
 		s.sleep(autoReplace / 2)
-		s.dismiss(n)
+		s.stopStranger(n)
 	}},
-	{"rolling restart", func(s *set) {
+	{"rolling restart", func(s *podSet) {
 		for i := len(s.pods) - 1; i >= 0; i-- {
-			s.down(s.pods[i])
+			s.stopPod(s.pods[i])
 			s.sleep(5 * time.Second)
-			s.up(s.pods[i])
+			s.startPod(s.pods[i])
 			ctx, cancel := context.WithTimeout(context.Background(), healTime)
 			if err := s.node(s.pods[i]).WaitReady(ctx); err != nil {
-				s.wrong("%s, restarted: %v", s.pods[i].id, err)
+				s.errorf("%s, restarted: %v", s.pods[i].id, err)
 			}
 			cancel()
 		}
 	}},
-	{"all restarted", func(s *set) {
+	{"all restarted", func(s *podSet) {
 		for _, i := range s.rng.Perm(len(s.pods)) {
-			s.down(s.pods[i])
+			s.stopPod(s.pods[i])
 		}
 		s.sleep(time.Minute)
 	}},
-	{"all but one killed", func(s *set) {
+	{"all but one killed", func(s *podSet) {
 		for _, i := range s.rng.Perm(len(s.pods))[1:] {
-			s.down(s.pods[i])
+			s.stopPod(s.pods[i])
 		}
 		s.sleep(3 * autoReplace)
 	}},
-	{"new addresses", func(s *set) {
+	{"new addresses", func(s *podSet) {
 		for _, p := range s.pods {
-			s.down(p)
+			s.stopPod(p)
 		}
-		s.moved++
+		s.addressChanges++
 	}},
-	{"new addresses one by one", func(s *set) {
+	{"new addresses one by one", func(s *podSet) {
 		for _, p := range s.pods {
-			s.down(p)
+			s.stopPod(p)
 		}
-		s.moved++
+		s.addressChanges++
 		for _, i := range s.rng.Perm(len(s.pods)) {
-			s.up(s.pods[i])
+			s.startPod(s.pods[i])
 			s.sleep(5 * time.Second)
 		}
 	}},
-	{"one more pod", func(s *set) {
+	{"one more pod", func(s *podSet) {
 		if len(s.pods) < 7 {
 			s.pods = append(s.pods, &pod{id: "web-" + string(rune('0'+len(s.pods))), disk: new(hook.Disk)})
 		}
 	}},
-	{"two pods of one name", func(s *set) {
-		p := s.any()
-		s.down(p)
-		s.lose(p)
-		twin := &pod{id: p.id, disk: new(hook.Disk), beside: true}
-		s.up(p)
-		s.up(twin)
+	{"two pods of one name", func(s *podSet) {
+		p := s.randomPod()
+		s.stopPod(p)
+		s.loseVolume(p)
+		twin := &pod{id: p.id, disk: new(hook.Disk), duplicate: true}
+		s.startPod(p)
+		s.startPod(twin)
 		time.Sleep(4 * autoReplace)
-		before := s.members(p)
+		before := s.describeMembers(p)
 		time.Sleep(4 * autoReplace)
-		if after := s.members(p); before != after {
-			s.wrong("two pods of one name replace each other: members were %s, and are %s", before, after)
+		if after := s.describeMembers(p); before != after {
+			s.errorf("two pods of one name replace each other: members were %s, and are %s", before, after)
 		}
-		s.down(twin)
+		s.stopPod(twin)
 	}},
 }
 
-func (s *set) any() *pod { return s.pods[s.rng.IntN(len(s.pods))] }
+func (s *podSet) randomPod() *pod { return s.pods[s.rng.IntN(len(s.pods))] }
 
-// members says who the members are and where, by another pod than p.
-func (s *set) members(p *pod) (text string) {
+// describeMembers returns the IDs and addresses of the members, as a pod other than p knows them.
+func (s *podSet) describeMembers(p *pod) (text string) {
 	for _, q := range s.pods {
 		if n := s.node(q); q != p && n != nil {
 			for _, m := range n.Status().Members {

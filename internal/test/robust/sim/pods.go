@@ -17,83 +17,96 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// What the simulation of pods needs to know of time. Whoever waits for AutoReplace waits for no longer than the cell takes to elect,
-// to take a node in and to have it catch up.
+// The times of the simulated StatefulSet. healTime covers AutoReplace, an election, and the joining
+// and catching up of a node.
 const (
 	autoReplace = 20 * time.Second
 	healTime    = 3 * autoReplace
 )
 
-// set is a cell as a StatefulSet runs it: pods that come and go with one configuration for all, which nobody changes for their sake.
-// Its volumes get lost and come back, and its addresses pass to others.
-type set struct {
-	t     *testing.T
-	rng   *rand.Rand
-	net   *memnet.Net
-	first int // so many pods are in Peers
-	pods  []*pod
-	moved int // so often all addresses have changed
-	start time.Time
-	tally Tally
+// podSet is a cell as a StatefulSet runs it. Its pods come and go with one configuration for all,
+// which nobody changes. Volumes get lost and come back, and addresses pass to other nodes.
+type podSet struct {
+	t              *testing.T
+	rng            *rand.Rand
+	net            *memnet.Net
+	founders       int // the number of pods that are in Peers
+	pods           []*pod
+	addressChanges int // how often all addresses have changed
+	start          time.Time
+	tally          Tally
 
-	mu    sync.Mutex
-	nodes map[*pod]*chubby.Node // those that run
-	acked []string              // files whose writes were acknowledged
-	lines []string
+	mu       sync.Mutex
+	nodes    map[*pod]*chubby.Node // the nodes that run
+	acked    []string              // files whose writes were acknowledged
+	timeline []string
 }
 
-// pod is a place for a node, with a volume.
+// pod is a pod of a StatefulSet, with its volume.
 type pod struct {
-	id     string
-	disk   *hook.Disk
-	shelf  *hook.Disk // a volume that it had before; nil = none that can come back
-	hooks  *hook.Hooks
-	beside bool // it is a second pod of this ID, with an address that the configuration does not name
+	id        string
+	disk      *hook.Disk
+	oldDisk   *hook.Disk // the pod's previous volume, which may come back; nil = none
+	hooks     *hook.Hooks
+	duplicate bool // the pod is a second one with this ID, at an address that Peers does not name
 }
 
-func newSet(t *testing.T, seed uint64) *set {
-	s := &set{t: t, rng: rand.New(rand.NewPCG(seed, 2)), net: memnet.New(), start: time.Now(), tally: make(Tally), nodes: make(map[*pod]*chubby.Node)}
+func newPodSet(t *testing.T, seed uint64) *podSet {
+	s := &podSet{
+		t:     t,
+		rng:   rand.New(rand.NewPCG(seed, 2)),
+		net:   memnet.New(),
+		start: time.Now(),
+		tally: make(Tally),
+		nodes: make(map[*pod]*chubby.Node),
+	}
 	s.net.Fast()
-	s.first = []int{3, 3, 3, 5}[s.rng.IntN(4)]
-	for i := range s.first {
+	s.founders = []int{3, 3, 3, 5}[s.rng.IntN(4)]
+	for i := range s.founders {
 		s.pods = append(s.pods, &pod{id: fmt.Sprint("web-", i), disk: new(hook.Disk)})
 	}
 	return s
 }
 
-// host is the machine of a pod, by the name that the configuration has for it.
-func (s *set) host(p *pod) string {
-	if p.beside {
+// hostName returns the name of a pod's machine.
+func (s *podSet) hostName(p *pod) string {
+	if p.duplicate {
 		return p.id + ".beside"
 	}
-	return fmt.Sprintf("%s.%d", p.id, s.moved)
+	return fmt.Sprintf("%s.%d", p.id, s.addressChanges)
 }
 
-// options are the same for all pods, but for the name.
-func (s *set) options(p *pod) chubby.Options {
-	o := chubby.Options{ID: p.id, Cell: "test", Listen: s.host(p) + ":1", AutoReplace: autoReplace, Peers: make(map[string]string)}
+// options returns a pod's options, which differ between pods only in ID and address.
+func (s *podSet) options(p *pod) chubby.Options {
+	o := chubby.Options{
+		ID:          p.id,
+		Cell:        "test",
+		Listen:      s.hostName(p) + ":1",
+		AutoReplace: autoReplace,
+		Peers:       make(map[string]string),
+	}
 	for i, q := range s.pods {
-		if i < s.first {
-			o.Peers[q.id] = s.host(q) + ":1"
+		if i < s.founders {
+			o.Peers[q.id] = s.hostName(q) + ":1"
 		}
 	}
-	for _, id := range []string{"web-0", "web-1"} { // the same again, as a service's name would give
+	for _, id := range []string{"web-0", "web-1"} { // addresses of Peers again, as the name of a service would give
 		o.Join = append(o.Join, o.Peers[id])
 	}
 	return o
 }
 
-// up starts the node of a pod, unless it runs.
-func (s *set) up(p *pod) {
+// startPod starts the node of a pod, unless it runs.
+func (s *podSet) startPod(p *pod) {
 	if s.node(p) != nil {
 		return
 	}
 	o := s.options(p)
 	p.hooks = &hook.Hooks{Disk: p.disk}
-	o.Hooks, o.Network, o.Logger = p.hooks, s.net.Host(s.host(p)), slog.New(&scribe{s, p})
+	o.Hooks, o.Network, o.Logger = p.hooks, s.net.Host(s.hostName(p)), slog.New(&podLogHandler{s, p})
 	n, err := chubby.Open(o)
 	if err != nil {
-		s.wrong("open %s: %v", p.id, err)
+		s.errorf("open %s: %v", p.id, err)
 		return
 	}
 	s.mu.Lock()
@@ -101,8 +114,8 @@ func (s *set) up(p *pod) {
 	s.nodes[p] = n
 }
 
-// down ends it, in good order or as a power cut does.
-func (s *set) down(p *pod) {
+// stopPod ends the node of a pod, either by Close or by a power cut.
+func (s *podSet) stopPod(p *pod) {
 	n := s.node(p)
 	if n == nil {
 		return
@@ -115,33 +128,34 @@ func (s *set) down(p *pod) {
 		p.disk.Crash()
 	}
 	if err := n.Close(); err != nil {
-		s.wrong("close %s: %v", p.id, err)
+		s.errorf("close %s: %v", p.id, err)
 	}
 }
 
-func (s *set) node(p *pod) *chubby.Node {
+func (s *podSet) node(p *pod) *chubby.Node {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.nodes[p]
 }
 
-// lose gives a pod, which is down, another volume. The old one may come back.
-func (s *set) lose(p *pod) { p.shelf, p.disk = p.disk, new(hook.Disk) }
+// loseVolume gives a stopped pod an empty volume. The old volume may come back.
+func (s *podSet) loseVolume(p *pod) { p.oldDisk, p.disk = p.disk, new(hook.Disk) }
 
-func (s *set) note(format string, args ...any) {
+func (s *podSet) logf(format string, args ...any) {
 	line := fmt.Sprintf("%9.3fs ", time.Since(s.start).Seconds()) + fmt.Sprintf(format, args...)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.lines = append(s.lines, line)
+	s.timeline = append(s.timeline, line)
 }
 
-func (s *set) wrong(format string, args ...any) {
+func (s *podSet) errorf(format string, args ...any) {
 	s.t.Errorf(format, args...)
-	s.note("WRONG: "+format, args...)
+	s.logf("WRONG: "+format, args...)
 }
 
-// write adds files, through whichever node, and remembers those that were acknowledged: whatever happens later, they are there.
-func (s *set) write(ctx context.Context, rng *rand.Rand, pods []*pod) {
+// writeFiles adds files through random nodes, and remembers the acknowledged ones. These files must
+// exist whatever happens later.
+func (s *podSet) writeFiles(ctx context.Context, rng *rand.Rand, pods []*pod) {
 	for i := 0; ctx.Err() == nil; i++ {
 		pause(ctx, 500*time.Millisecond)
 		n := s.node(pods[rng.IntN(len(pods))])
@@ -160,11 +174,11 @@ func (s *set) write(ctx context.Context, rng *rand.Rand, pods []*pod) {
 	}
 }
 
-// settle waits until all pods run in one cell, as voters, without anybody's help but one: who deletes the volume of a node that says
-// that it was removed.
-func (s *set) settle(after string) bool {
+// awaitHealed starts all pods, and waits until they are the voters of one cell. The only help that
+// it gives is to delete the volume of a node that says that it was removed.
+func (s *podSet) awaitHealed(after string) bool {
 	for _, p := range s.pods {
-		s.up(p)
+		s.startPod(p)
 	}
 	deadline := time.Now().Add(healTime)
 	for ; time.Now().Before(deadline); time.Sleep(time.Second) {
@@ -174,27 +188,27 @@ func (s *set) settle(after string) bool {
 				continue
 			}
 			if !errors.Is(n.Err(), chubby.ErrRemoved) {
-				s.wrong("after %s: %s ended: %v", after, p.id, n.Err())
+				s.errorf("after %s: %s ended: %v", after, p.id, n.Err())
 				return false
 			}
-			s.note("%s says that it was removed, and gets an empty volume", p.id)
+			s.logf("%s says that it was removed, and gets an empty volume", p.id)
 			s.tally["removed disk"]++
-			s.down(p)
-			p.disk, p.shelf = new(hook.Disk), nil
-			s.up(p)
+			s.stopPod(p)
+			p.disk, p.oldDisk = new(hook.Disk), nil
+			s.startPod(p)
 			deadline = time.Now().Add(healTime)
 		}
-		if s.whole() {
-			s.note("whole after %s", after)
-			return s.keeps(after)
+		if s.isWhole() {
+			s.logf("whole after %s", after)
+			return s.checkContents(after)
 		}
 	}
-	s.wrong("after %s: not one whole cell within %v:%s", after, healTime, s.report())
+	s.errorf("after %s: not one whole cell within %v:%s", after, healTime, s.describeState())
 	return false
 }
 
-// whole reports whether all pods are ready voters of one cell, which has no others.
-func (s *set) whole() bool {
+// isWhole reports whether all pods are ready voters of one cell, which has no other members.
+func (s *podSet) isWhole() bool {
 	cell := ""
 	for _, p := range s.pods {
 		n := s.node(p)
@@ -218,8 +232,8 @@ func (s *set) whole() bool {
 	return true
 }
 
-// keeps reports whether each node has all that was acknowledged, and a sound state.
-func (s *set) keeps(after string) bool {
+// checkContents reports whether each node has all acknowledged writes, and a sound state.
+func (s *podSet) checkContents(after string) bool {
 	s.mu.Lock()
 	acked := slices.Clone(s.acked)
 	s.mu.Unlock()
@@ -228,12 +242,12 @@ func (s *set) keeps(after string) bool {
 	for _, p := range s.pods {
 		n := s.node(p)
 		if err := n.Check(ctx); err != nil {
-			s.wrong("after %s: %s: %v", after, p.id, err)
+			s.errorf("after %s: %s: %v", after, p.id, err)
 			return false
 		}
 		for _, path := range acked {
 			if _, err := n.Get(ctx, path); err != nil {
-				s.wrong("after %s: %s has lost an acknowledged write: %v", after, p.id, err)
+				s.errorf("after %s: %s has lost an acknowledged write: %v", after, p.id, err)
 				return false
 			}
 		}
@@ -241,29 +255,30 @@ func (s *set) keeps(after string) bool {
 	return true
 }
 
-func (s *set) report() string {
+func (s *podSet) describeState() string {
 	var b strings.Builder
 	for _, p := range s.pods {
 		if n := s.node(p); n != nil {
 			st := n.Status()
-			fmt.Fprintf(&b, "\n  %s: %s in cell %.8s, ready %v, leader %q, %d members, waits: %s", p.id, st.Role, st.CellID, st.Ready, st.LeaderID, len(st.Members), st.Waits)
+			fmt.Fprintf(&b, "\n  %s: %s in cell %.8s, ready %v, leader %q, %d members, waits: %s",
+				p.id, st.Role, st.CellID, st.Ready, st.LeaderID, len(st.Members), st.Waits)
 		}
 	}
 	return b.String()
 }
 
-// scribe notes what nodes log.
-type scribe struct {
-	s *set
+// podLogHandler writes what a pod's node logs into the timeline.
+type podLogHandler struct {
+	s *podSet
 	p *pod
 }
 
-func (w *scribe) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelInfo }
-func (w *scribe) WithAttrs([]slog.Attr) slog.Handler           { return w }
-func (w *scribe) WithGroup(string) slog.Handler                { return w }
-func (w *scribe) Handle(_ context.Context, l slog.Record) error {
+func (w *podLogHandler) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelInfo }
+func (w *podLogHandler) WithAttrs([]slog.Attr) slog.Handler           { return w }
+func (w *podLogHandler) WithGroup(string) slog.Handler                { return w }
+func (w *podLogHandler) Handle(_ context.Context, l slog.Record) error {
 	text := l.Message
 	l.Attrs(func(a slog.Attr) bool { text += " " + a.String(); return true })
-	w.s.note("%s: %s", w.s.host(w.p), text)
+	w.s.logf("%s: %s", w.s.hostName(w.p), text)
 	return nil
 }

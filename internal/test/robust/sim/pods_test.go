@@ -19,17 +19,18 @@ func TestPods(t *testing.T) {
 	sum, start, n := make(Tally), time.Now(), 0
 	for ; n < *cells && (*budget == 0 || time.Since(start) < *budget); n++ {
 		seed := first + uint64(n)
-		var s *set
+		var s *podSet
 		ok := t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s = newSet(t, seed)
+				s = newPodSet(t, seed)
 				s.simulate()
 			})
 		})
 		if !ok && s != nil {
 			path := filepath.Join(*artifacts, fmt.Sprintf("chubby-pods-%d.txt", seed))
-			err := os.WriteFile(path, []byte(strings.Join(s.lines, "\n")), 0o600)
-			t.Errorf("what happened is in %s (%v)\nagain: go -C internal/test/robust test ./sim -run 'TestPods$' -cells 1 -seed %d", path, err, seed)
+			err := os.WriteFile(path, []byte(strings.Join(s.timeline, "\n")), 0o600)
+			t.Errorf("what happened is in %s (%v)\nagain: go -C internal/test/robust test ./sim -run 'TestPods$' -cells 1 -seed %d",
+				path, err, seed)
 		}
 		for k, v := range s.tally {
 			sum[k] += v

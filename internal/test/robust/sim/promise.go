@@ -14,15 +14,16 @@ import (
 // promise is a way in which the library says that members may go.
 type promise struct {
 	name string
-	// aboutNewcomer: the promise is made by a node that has just started, about the other nodes.
+	// aboutNewcomer is set if a node that has just started makes the promise, about the other
+	// nodes.
 	aboutNewcomer bool
-	// await returns how many members may go, in the moment in which the library says so. It returns 0
-	// if the library does not say so in time.
+	// await returns how many members may go, in the moment in which the library says so. It returns
+	// 0 if the library does not say so in time.
 	await func(f *fleet, newcomer *process) int
 }
 
-// promiseWait is how long the operator waits for a promise. No promise need ever be made: whether the
-// cell becomes whole is the question of heal.
+// promiseWait is how long the operator waits for a promise. It is no failure if none is made; heal
+// checks that the cell becomes whole.
 const promiseWait = 20 * time.Second
 
 var mayFail = regexp.MustCompile(`, (one|\d+) may fail$`)
@@ -37,7 +38,7 @@ var promises = []promise{
 		}
 	}},
 	{"Status.Ready", true, func(_ *fleet, newcomer *process) int {
-		if until(promiseWait, func() bool { return newcomer.node.Status().Ready }) {
+		if waitUntil(promiseWait, func() bool { return newcomer.node.Status().Ready }) {
 			return 1
 		}
 		return 0
@@ -65,29 +66,29 @@ var verdictPromise = promise{"the verdict", false, func(f *fleet, _ *process) (n
 	return n
 }}
 
-// bringUp starts a replica and waits until it is ready. Sometimes a promise is cashed on the way.
+// bringUp starts a replica and waits until it is ready. Sometimes it tests a promise on the way.
 func (f *fleet) bringUp(r *replica) {
 	if !oneIn(f.rng, 3) {
 		f.startAll([]*replica{r})
 		f.awaitReady(r)
 		return
 	}
-	resume := f.holdWeather()
+	resume := f.pauseFaults()
 	p := pick(f.rng, promises...)
 	if p.aboutNewcomer && !f.readyMeansOneMayGo(r) {
 		p = f.promiseOfTheCell()
 	}
 	f.startAll([]*replica{r})
-	f.cash(p, r)
+	f.testPromise(p, r)
 	resume()
 	f.awaitReady(r)
 }
 
-// mayCash sometimes cashes a promise that the cell leader or the verdict makes.
-func (f *fleet) mayCash() {
+// maybeTestPromise sometimes tests a promise that the cell leader or the verdict makes.
+func (f *fleet) maybeTestPromise() {
 	if oneIn(f.rng, 2) {
-		resume := f.holdWeather()
-		f.cash(f.promiseOfTheCell(), nil)
+		resume := f.pauseFaults()
+		f.testPromise(f.promiseOfTheCell(), nil)
 		resume()
 	}
 }
@@ -100,7 +101,7 @@ func (f *fleet) promiseOfTheCell() promise {
 func (f *fleet) readyMeansOneMayGo(r *replica) bool {
 	voters, witnesses := 0, 0
 	for _, other := range f.replicas() {
-		if other != r && (!other.available(0) || other.version.crashAfter > 0) {
+		if other != r && (!other.isAvailable(0) || other.version.crashAfter > 0) {
 			return false
 		}
 		if !other.spare.Load() {
@@ -113,9 +114,10 @@ func (f *fleet) readyMeansOneMayGo(r *replica) bool {
 	return !r.spare.Load() && (voters > 2 || witnesses == 2)
 }
 
-// cash waits for a promise, and kills members in the moment in which it is made. The cell must go on
-// without them, with all its contents. Then they start again. The weather must be calm.
-func (f *fleet) cash(p promise, newcomer *replica) {
+// testPromise waits for a promise that members may fail, and kills members at that very moment. The
+// cell must continue without them, with all its contents. Then they start again. The background
+// faults must be off.
+func (f *fleet) testPromise(p promise, newcomer *replica) {
 	candidates := f.replicas()
 	var speaker *process
 	if p.aboutNewcomer {
@@ -125,27 +127,27 @@ func (f *fleet) cash(p promise, newcomer *replica) {
 	}
 	allowed := p.await(f, speaker)
 	if allowed == 0 {
-		f.count("promise not made")
+		f.countEvent("promise not made")
 		return
 	}
 	victims := f.chooseVictims(candidates, 1+f.rng.IntN(allowed))
-	f.note("CASH: by %s %d may go", p.name, allowed)
-	f.count("cashed " + p.name)
+	f.logf("CASH: by %s %d may go", p.name, allowed)
+	f.countEvent("cashed " + p.name)
 	if oneIn(f.rng, 4) {
 		for _, survivor := range f.processes() {
 			survivor.link.hang.Store(true)
 		}
 	}
 	f.stopAll(victims, pick(f.rng, killed, powerCut))
-	if err := f.goesOn(); err != nil {
-		f.fatal("by %s %d may go, %v went, and the cell does not go on: %v", p.name, allowed, victims, err)
+	if err := f.checkCellTakesWrites(); err != nil {
+		f.fatalf("by %s %d may go, %v went, and the cell does not go on: %v", p.name, allowed, victims, err)
 	}
 	f.startAll(victims)
 	f.awaitReady(victims...)
 }
 
-// awaitBadMoment lets the cell leader learn of the last failure, as it must before it can count.
-// Then it often waits for a change of members, since promises are hardest to keep just after one.
+// awaitBadMoment gives the cell leader the time to notice the last failure. Then it often waits for
+// a change of members, because promises are hardest to keep just after one.
 func (f *fleet) awaitBadMoment() {
 	time.Sleep(time.Until(f.lastLoss.Add(f.noticeTime())))
 	membership := func() string {
@@ -184,7 +186,7 @@ func (f *fleet) chooseVictims(candidates []*replica, n int) []*replica {
 		if m.Voter {
 			rank[m.ID]--
 		}
-		if r := f.find(m.ID); m.Voter && r != nil && r.version.crashAfter > 0 {
+		if r := f.findReplica(m.ID); m.Voter && r != nil && r.version.crashAfter > 0 {
 			rank[m.ID] -= 2
 		}
 		if m.Leader && leaderFirst {
@@ -196,9 +198,9 @@ func (f *fleet) chooseVictims(candidates []*replica, n int) []*replica {
 	return list[:min(n, len(list))]
 }
 
-// goesOn returns nil if some node takes a write soon, and has all earlier ones. Soon is less than the
-// 10 s in which a holder's lease would run out.
-func (f *fleet) goesOn() error {
+// checkCellTakesWrites returns nil if some node takes a write soon, and has all earlier writes.
+// Soon means 40 heartbeat timeouts, which by default is less than a holder's lease.
+func (f *fleet) checkCellTakesWrites() error {
 	soon, cancel := context.WithTimeout(context.Background(), 40*f.slowestHeartbeat())
 	defer cancel()
 	err := chubby.ErrNoLeader
@@ -208,20 +210,20 @@ func (f *fleet) goesOn() error {
 				continue
 			}
 			call, done := context.WithTimeout(soon, time.Second)
-			err = f.ledger.write(call, p)
+			err = f.ledger.writeOnce(call, p)
 			done()
 			if err == nil {
-				return f.audit(p)
+				return f.checkWrites(p)
 			}
 		}
 	}
 	return err
 }
 
-func (f *fleet) audit(p *process) error {
+func (f *fleet) checkWrites(p *process) error {
 	ctx, cancel := context.WithTimeout(context.Background(), healTime)
 	defer cancel()
-	return f.ledger.audit(ctx, p)
+	return f.ledger.checkWrites(ctx, p)
 }
 
 func (f *fleet) slowestHeartbeat() (d time.Duration) {
@@ -234,8 +236,8 @@ func (f *fleet) slowestHeartbeat() (d time.Duration) {
 // awaitReady waits until each of the replicas has passed its startup probe.
 func (f *fleet) awaitReady(list ...*replica) {
 	for _, r := range list {
-		if !f.await(func() bool { return r.available(0) }) {
-			f.fatal("%s is not ready after %v", r, healTime)
+		if !f.awaitCondition(func() bool { return r.isAvailable(0) }) {
+			f.fatalf("%s is not ready after %v", r, healTime)
 		}
 	}
 }

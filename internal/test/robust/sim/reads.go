@@ -14,35 +14,37 @@ import (
 	"github.com/chubbygo/chubby/internal/test/robust/oracle"
 )
 
-// hot is a counter that only grows, and that nodes read on and on.
-const hot = "/hot"
+// hotCounter is the path of a counter that only grows, and that nodes read all the time.
+const hotCounter = "/hot"
 
-// grow adds to it from one place after the other, and notes what was acknowledged.
-func (r *run) grow(ctx context.Context, rng *rand.Rand) {
+// incrementCounter keeps adding to hotCounter through random nodes and clients, and records the
+// highest acknowledged value.
+func (r *run) incrementCounter(ctx context.Context, rng *rand.Rand) {
 	for ctx.Err() == nil {
 		call, cancel := context.WithTimeout(context.Background(), upTo(rng, 2*time.Second))
-		r.growOnce(call, r.place(rng.IntN(r.plan.Nodes+r.plan.Clients)))
+		r.incrementOnce(call, r.place(rng.IntN(r.plan.Nodes+r.plan.Clients)))
 		cancel()
 		pause(ctx, upTo(rng, 500*time.Millisecond))
 	}
 }
 
-func (r *run) growOnce(ctx context.Context, c *chubby.Client) {
-	v, err := c.Add(ctx, hot, 1, math.MaxInt64)
+func (r *run) incrementOnce(ctx context.Context, c *chubby.Client) {
+	v, err := c.Add(ctx, hotCounter, 1, math.MaxInt64)
 	if done, _ := r.outcome(err); done {
 		for old := r.acked.Load(); v > old && !r.acked.CompareAndSwap(old, v); old = r.acked.Load() {
 		}
 	}
 }
 
-// readOn reads the counter at one node, many times in a row and then not for a while. It must never show less than was
-// acknowledged anywhere before the call: also to who is cut off while others elect.
-func (r *run) readOn(ctx context.Context, rng *rand.Rand, node int) {
+// readCounter reads hotCounter at one node, in bursts. A read must never return less than was
+// acknowledged anywhere before the call, even if the node is cut off while the others elect a
+// leader.
+func (r *run) readCounter(ctx context.Context, rng *rand.Rand, node int) {
 	for ctx.Err() == nil {
 		for end := time.Now().Add(upTo(rng, 800*time.Millisecond)); time.Now().Before(end) && ctx.Err() == nil; {
 			before, asked := r.acked.Load(), time.Now()
 			call, cancel := context.WithTimeout(context.Background(), upTo(rng, 20*time.Millisecond))
-			e, err := r.place(node).Get(call, hot)
+			e, err := r.place(node).Get(call, hotCounter)
 			cancel()
 			if err == nil {
 				if v, _ := strconv.ParseInt(string(e.Data), 10, 64); v < before {
@@ -58,8 +60,9 @@ func (r *run) readOn(ctx context.Context, rng *rand.Rand, node int) {
 	}
 }
 
-// transferUnheard has the leadership change behind the back of a member that has the counter in memory, and the counter grow at
-// once. The next leader has to wait until that member does not rely on it any more.
+// transferUnheard transfers the leadership while a member that caches hotCounter is cut off, and
+// increments the counter at once. The next leader must wait until that member no longer trusts its
+// cache.
 func (r *run) transferUnheard(ctx context.Context, f Fault) bool {
 	lead := r.leader()
 	if lead < 0 || lead >= r.plan.Nodes {
@@ -67,20 +70,21 @@ func (r *run) transferUnheard(ctx context.Context, f Fault) bool {
 	}
 	reader := (lead + 1 + f.Node%(r.plan.Nodes-1)) % r.plan.Nodes
 	defer r.cell.Heal()
-	return r.readOld(ctx, reader, (reader+1)%r.plan.Nodes, func() {
+	return r.readDuringLeaderChange(ctx, reader, (reader+1)%r.plan.Nodes, func() {
 		r.cell.Partition([]int{reader})
-		_ = r.cell.Node(lead).TransferLeadership(ctx, "") // the judge is who reads
+		_ = r.cell.Node(lead).TransferLeadership(ctx, "") // any outcome will do; the reads are checked
 	})
 }
 
-// readOld reads the counter at a member that has it in memory, while it grows by what another one is told, and the cell changes
-// its leader.
-func (r *run) readOld(ctx context.Context, reader, writer int, change func()) (seen bool) {
+// readDuringLeaderChange reads hotCounter at a member that caches it, while another member
+// increments it and change replaces the cell leader. It reports whether any of these reads was
+// answered.
+func (r *run) readDuringLeaderChange(ctx context.Context, reader, writer int, change func()) (seen bool) {
 	read := func() bool {
 		before := r.acked.Load()
 		call, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
 		defer cancel()
-		e, err := r.place(reader).Get(call, hot)
+		e, err := r.place(reader).Get(call, hotCounter)
 		if err != nil {
 			return false
 		}
@@ -99,7 +103,7 @@ func (r *run) readOld(ctx context.Context, reader, writer int, change func()) (s
 	defer stop()
 	others.Go(func() {
 		for ; writes.Err() == nil; pause(writes, 2*time.Millisecond) {
-			r.growOnce(writes, r.place(writer))
+			r.incrementOnce(writes, r.place(writer))
 		}
 	})
 	for ; writes.Err() == nil; pause(writes, time.Millisecond) {
@@ -109,9 +113,10 @@ func (r *run) readOld(ctx context.Context, reader, writer int, change func()) (s
 	return seen
 }
 
-// observe follows the counter from one place after the other. No loop may go back, and the last value is told in any case: so the
-// last loop goes on, when ctx is over, until all is quiet.
-func (r *run) observe(ctx, quiet context.Context, rng *rand.Rand, number int) {
+// observeCounter follows hotCounter with Observe, through one node or client after the other. No
+// loop may see the value go back. The last value must be seen, so after ctx has ended the last loop
+// continues until quiet ends.
+func (r *run) observeCounter(ctx, quiet context.Context, rng *rand.Rand, number int) {
 	for place := number; quiet.Err() == nil; place = (place + 1) % (r.plan.Nodes + r.plan.Clients) {
 		loop, cancel := context.WithCancel(quiet)
 		move := time.AfterFunc(5*time.Second+upTo(rng, 10*time.Second), func() {
@@ -120,7 +125,7 @@ func (r *run) observe(ctx, quiet context.Context, rng *rand.Rand, number int) {
 			}
 		})
 		last := int64(0)
-		for e, err := range r.place(place).Observe(loop, hot) {
+		for e, err := range r.place(place).Observe(loop, hotCounter) {
 			if err != nil {
 				break
 			}
@@ -138,8 +143,9 @@ func (r *run) observe(ctx, quiet context.Context, rng *rand.Rand, number int) {
 	}
 }
 
-// backUp makes a cell of a backup. It has everything that was acknowledged before the call, and the accounts of one moment.
-func (r *run) backUp(ctx context.Context, f Fault) bool {
+// checkBackup takes a backup and restores it as another cell. That cell must have everything that
+// was acknowledged before the backup, and no half transactions.
+func (r *run) checkBackup(ctx context.Context, f Fault) bool {
 	before := r.acked.Load()
 	var b bytes.Buffer
 	if r.place((f.Node+int(r.plan.Seed))%(r.plan.Nodes+r.plan.Clients)).Backup(ctx, &b) != nil {
@@ -164,7 +170,7 @@ func (r *run) backUp(ctx context.Context, f Fault) bool {
 		v, _ := strconv.ParseInt(string(e.Data), 10, 64)
 		return v
 	}
-	if v := number(hot); v < before {
+	if v := number(hotCounter); v < before {
 		r.fail("a backup has %d, and %d was acknowledged before it", v, before)
 	}
 	sum := int64(0)

@@ -22,11 +22,11 @@ type replica struct {
 
 	supervisor *task // nil while the replica is stopped
 	ending     ending
-	process    atomic.Pointer[process] // nil while none runs
-	removed    atomic.Bool             // the operator has begun to remove it
-	spare      atomic.Bool             // it joins as a nonvoter
-	setBack    atomic.Bool             // its disk is an older copy, so its node may refuse to run
-	readOnly   atomic.Bool             // its credentials cannot write the register
+	process    atomic.Pointer[process] // nil while no process runs
+	removed    atomic.Bool             // the operator has begun to remove the replica
+	spare      atomic.Bool             // the replica joins as a nonvoter
+	setBack    atomic.Bool             // the replica's disk is an older copy, so its node may refuse to run
+	readOnly   atomic.Bool             // the replica's credentials cannot write the register
 }
 
 func (r *replica) addr() string { return r.host + port }
@@ -37,9 +37,9 @@ func (r *replica) String() string { return r.id }
 type ending string
 
 const (
-	closed   ending = "is closed"       // after SIGTERM
-	killed   ending = "is killed"       // its connections are reset
-	powerCut ending = "loses its power" // its connections fall silent, and unsynced writes are lost
+	closed   ending = "is closed"       // the program closes its node, as after SIGTERM
+	killed   ending = "is killed"       // the process's connections are reset
+	powerCut ending = "loses its power" // connections fall silent, and unsynced writes are lost
 )
 
 // process is one run of the operator's program.
@@ -48,7 +48,7 @@ type process struct {
 	node    *chubby.Node
 	hooks   *hook.Hooks
 	link    *link
-	crash   chan struct{} // the weather sends on it to kill the process
+	crash   chan struct{} // a background fault sends on this channel to kill the process
 	ready   chan struct{} // closed when WaitReady has returned nil
 	readyAt time.Time     // set before ready is closed
 }
@@ -63,20 +63,21 @@ func (p *process) wasReady() bool {
 	}
 }
 
-// available reports whether a process runs that passed its startup probe at least d ago.
-func (r *replica) available(d time.Duration) bool {
+// isAvailable reports whether the replica has a process that passed its startup probe at least d
+// ago.
+func (r *replica) isAvailable(d time.Duration) bool {
 	p := r.process.Load()
 	return p != nil && p.wasReady() && time.Since(p.readyAt) >= d
 }
 
-// startAll starts those replicas that are stopped.
+// startAll starts those of the replicas that are stopped.
 func (f *fleet) startAll(list []*replica) {
 	for _, r := range list {
 		if r.supervisor != nil {
 			continue
 		}
-		f.note("%s starts at %s: %+v", r, r.host, r.version)
-		first := f.open(r)
+		f.logf("%s starts at %s: %+v", r, r.host, r.version)
+		first := f.openProcess(r)
 		r.supervisor = startTask(func(ctx context.Context) { f.supervise(ctx, r, first) })
 	}
 }
@@ -88,7 +89,7 @@ func (f *fleet) stopAll(list []*replica, how ending) {
 		if r.supervisor == nil {
 			continue
 		}
-		f.note("%s %s", r, how)
+		f.logf("%s %s", r, how)
 		r.ending = how
 		all.Go(r.supervisor.stop)
 		r.supervisor = nil
@@ -104,7 +105,7 @@ func (f *fleet) supervise(ctx context.Context, r *replica, p *process) {
 	for p != nil {
 		err := f.runProcess(ctx, r, p)
 		if err != nil {
-			f.nodeEnded(r, err)
+			f.checkNodeEnd(r, err)
 		}
 		if health.Lasting(err) {
 			return
@@ -116,22 +117,24 @@ func (f *fleet) supervise(ctx context.Context, r *replica, p *process) {
 		if ctx.Err() != nil {
 			return
 		}
-		p = f.open(r)
+		p = f.openProcess(r)
 	}
 }
 
-// nodeEnded judges a node that stopped by itself, or did not open.
-func (f *fleet) nodeEnded(r *replica, err error) {
-	f.note("%s ended by itself: %v", r, err)
+// checkNodeEnd fails the test if a node stopped by itself, or did not open, without a reason that
+// the step allows.
+func (f *fleet) checkNodeEnd(r *replica, err error) {
+	f.logf("%s ended by itself: %v", r, err)
 	removed := r.removed.Load() && errors.Is(err, chubby.ErrRemoved)
 	refused := r.setBack.Load() && errors.Is(err, chubby.ErrCorrupt)
-	if !removed && !refused && !f.ledger.isExcused() {
-		f.wrong("%s ended by itself: %v", r, err)
+	if !removed && !refused && !f.ledger.isDataLossAllowed() {
+		f.errorf("%s ended by itself: %v", r, err)
 	}
 }
 
-// open starts a process. It returns nil if there is none.
-func (f *fleet) open(r *replica) *process {
+// openProcess starts a replica's process. It returns nil if the image is missing or the node does
+// not open.
+func (f *fleet) openProcess(r *replica) *process {
 	if r.version.missing {
 		return nil
 	}
@@ -150,7 +153,7 @@ func (f *fleet) open(r *replica) *process {
 	var err error
 	p.node, err = chubby.Open(o)
 	if err != nil {
-		f.nodeEnded(r, err)
+		f.checkNodeEnd(r, err)
 		return nil
 	}
 	r.process.Store(p)
@@ -170,7 +173,7 @@ func (f *fleet) runProcess(ctx context.Context, r *replica, p *process) error {
 	case <-ctx.Done():
 		how = r.ending
 	case <-bug:
-		f.note("%s crashes", r)
+		f.logf("%s crashes", r)
 		f.mu.Lock()
 		f.mu.crashAt = time.Now()
 		f.mu.Unlock()
@@ -182,7 +185,7 @@ func (f *fleet) runProcess(ctx context.Context, r *replica, p *process) error {
 	if how == closed {
 		program.stop()
 	} else {
-		p.link.cut(how == powerCut)
+		p.link.disconnect(how == powerCut)
 		p.hooks.Abrupt.Store(true)
 	}
 	switch {
@@ -193,7 +196,7 @@ func (f *fleet) runProcess(ctx context.Context, r *replica, p *process) error {
 	}
 	p.hooks.Gate.Open()
 	if err := p.node.Close(); err != nil {
-		f.wrong("%s: Close: %v", r, err)
+		f.errorf("%s: Close: %v", r, err)
 	}
 	program.stop()
 	return fault
@@ -206,23 +209,23 @@ func (f *fleet) runProgram(ctx context.Context, p *process) {
 	parts.Go(func() {
 		// The error is that of ctx or of the node, and runProcess watches both.
 		_ = p.node.RunLeader(ctx, "/leader", nil, func(ctx context.Context, l *chubby.Leadership) error {
-			f.note("%s leads the service", p.id)
-			f.count("service leader elected")
-			f.ledger.lead(ctx, p, l.Sequencer())
+			f.logf("%s leads the service", p.id)
+			f.countEvent("service leader elected")
+			f.ledger.leadService(ctx, p, l.Sequencer())
 			return nil
 		})
 	})
 	if p.node.WaitReady(ctx) != nil {
 		return
 	}
-	f.note("%s is ready", p.id)
+	f.logf("%s is ready", p.id)
 	p.readyAt = time.Now()
 	close(p.ready)
 	for ctx.Err() == nil {
 		call, cancel := context.WithTimeout(ctx, 5*time.Second)
-		_ = f.ledger.write(call, p) // any outcome will do in bad weather
+		_ = f.ledger.writeOnce(call, p) // any outcome will do while faults are injected
 		cancel()
-		pause(ctx, f.mix.writePace*time.Duration(max(len(f.replicas()), 1)))
+		pause(ctx, f.config.writePace*time.Duration(max(len(f.replicas()), 1)))
 	}
 }
 
@@ -239,6 +242,6 @@ func (h timelineHandler) WithAttrs([]slog.Attr) slog.Handler           { return 
 func (h timelineHandler) Handle(_ context.Context, l slog.Record) error {
 	text := l.Message
 	l.Attrs(func(a slog.Attr) bool { text += " " + a.String(); return true })
-	h.fleet.note("  %s: %s", h.id, text)
+	h.fleet.logf("  %s: %s", h.id, text)
 	return nil
 }

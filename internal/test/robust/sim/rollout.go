@@ -7,30 +7,30 @@ import (
 
 // strategy is how a Deployment of Kubernetes replaces its pods.
 type strategy struct {
-	surge       int           // so many pods may exist beyond the wanted number
-	unavailable int           // so many of the wanted pods may be unavailable
-	minReady    time.Duration // for so long a pod must be ready before it is available
-	ending      ending        // of the old pods
+	surge       int           // how many pods may exist beyond the wanted number
+	unavailable int           // how many of the wanted pods may be unavailable
+	minReady    time.Duration // how long a pod must be ready before it counts as available
+	ending      ending        // how the old pods end
 }
 
-// oneByOne is the strategy of the example manifest, with or without minReadySeconds.
+// oneByOne returns the strategy of the example manifest, with or without minReadySeconds.
 func (f *fleet) oneByOne(how ending) strategy {
 	return strategy{surge: 1, minReady: pick(f.rng, 0, 0, 10*time.Second), ending: how}
 }
 
 // rollOut replaces the pods by want pods of f.version, and fails if that stalls.
 func (f *fleet) rollOut(want int, s strategy) {
-	f.note("rollout of %+v with %+v", f.version, s)
+	f.logf("rollout of %+v with %+v", f.version, s)
 	for !f.rolledOut(want) {
-		if !f.await(func() bool { return f.reconcile(want, s) || f.rolledOut(want) }) {
-			f.fatal("the rollout stalls for %v", healTime)
+		if !f.awaitCondition(func() bool { return f.reconcile(want, s) || f.rolledOut(want) }) {
+			f.fatalf("the rollout stalls for %v", healTime)
 		}
 	}
 }
 
-// rollOutFor is rollOut of a version that is expected to stall, for the time d.
+// rollOutFor is rollOut for a version that is expected to stall. It returns after d.
 func (f *fleet) rollOutFor(d time.Duration, want int, s strategy) {
-	f.note("rollout of %+v with %+v", f.version, s)
+	f.logf("rollout of %+v with %+v", f.version, s)
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
 		f.reconcile(want, s)
 	}
@@ -39,31 +39,31 @@ func (f *fleet) rollOutFor(d time.Duration, want int, s strategy) {
 func (f *fleet) rolledOut(want int) bool {
 	all := f.replicas()
 	return len(all) == want && !slices.ContainsFunc(all, func(r *replica) bool {
-		return r.version != f.version || !r.available(0)
+		return r.version != f.version || !r.isAvailable(0)
 	})
 }
 
 // reconcile is one turn of a Deployment's controller. It reports whether it made or removed a pod.
 func (f *fleet) reconcile(want int, s strategy) bool {
-	var broken, old []*replica // of other versions: those that are not available, and those that are
+	var broken, old []*replica // pods of other versions that are unavailable, and available
 	current, currentAvailable := 0, 0
 	all := f.replicas()
 	for _, r := range all {
-		switch available := r.available(s.minReady); {
+		switch available := r.isAvailable(s.minReady); {
 		case r.version == f.version && available:
 			current++
 			currentAvailable++
 		case r.version == f.version:
 			current++
-		case r.available(0):
+		case r.isAvailable(0):
 			old = append(old, r)
 		default:
 			broken = append(broken, r)
 		}
 	}
 	if n := min(want+s.surge-len(all), want-current); n > 0 {
-		made := f.create(n, f.version)
-		f.sleep(2 * time.Second) // the name has a pod before its process runs
+		made := f.createReplicas(n, f.version)
+		f.sleep(2 * time.Second) // the name service lists a pod before its process runs
 		if n == 1 && len(broken) == 0 && f.version.crashAfter == 0 && !f.version.missing {
 			f.bringUp(made[0])
 		}
@@ -72,23 +72,23 @@ func (f *fleet) reconcile(want int, s strategy) bool {
 	}
 	// Pods that are not available go first.
 	surplus := len(broken) + len(old) + currentAvailable - (want - s.unavailable)
-	doomed := append(broken, old...)
-	doomed = doomed[:max(min(surplus, len(doomed)), 0)]
-	if len(doomed) > 0 {
-		f.remove(s.ending, doomed...)
+	victims := append(broken, old...)
+	victims = victims[:max(min(surplus, len(victims)), 0)]
+	if len(victims) > 0 {
+		f.removeReplicas(s.ending, victims...)
 	}
-	return len(doomed) > 0
+	return len(victims) > 0
 }
 
 // replacePod removes a pod and returns its successor, which is not started yet. Sometimes the
 // successor gets the same address.
 func (f *fleet) replacePod(r *replica, how ending) *replica {
-	f.remove(how, r)
+	f.removeReplicas(how, r)
 	if oneIn(f.rng, 3) {
-		f.count("address used again")
-		return f.add(&replica{host: r.host, version: f.version})
+		f.countEvent("address used again")
+		return f.addReplica(&replica{host: r.host, version: f.version})
 	}
-	return f.create(1, f.version)[0]
+	return f.createReplicas(1, f.version)[0]
 }
 
 // newVersion makes the operator's next release, often with another setting.
@@ -102,9 +102,9 @@ func (f *fleet) newVersion() {
 	}
 }
 
-// deploy brings f.version to all replicas, one after the other.
-func (f *fleet) deploy(how ending) {
-	if f.mix.diskless() {
+// deployVersion brings f.version to all replicas, one after the other.
+func (f *fleet) deployVersion(how ending) {
+	if f.config.diskless() {
 		f.rollOut(len(f.replicas()), f.oneByOne(how))
 		return
 	}

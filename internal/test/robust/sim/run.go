@@ -73,7 +73,7 @@ type run struct {
 	seats    map[string]*seat // by node ID
 	excused  map[string]time.Time
 	clients  []*chubby.Client
-	outside  outside
+	outside  networkFaults
 	visitors seat // where their loggers belong
 	owners   uint32
 	newest   []chubby.Sequencer // the last that callers were given
@@ -158,12 +158,12 @@ func (r *run) options(o *chubby.Options) {
 			t.spring(disk)
 		}
 		if op == "snapshot" && s.linger.Swap(false) {
-			r.holdUp(s)
+			r.delaySnapshot(s)
 		}
 		return inner(op)
 	}
 	o.HeartbeatTimeout, o.SessionLease, o.GracePeriod = r.plan.Heartbeat, r.plan.Lease, r.plan.Grace
-	o.MaxLogBytes = logMost
+	o.MaxLogBytes = logBytesMax
 	if r.register != nil {
 		o.Witness = r.register
 	}
@@ -199,7 +199,7 @@ func (r *run) simulate(t *testing.T) {
 	r.guarded.init()
 	if r.plan.Witness {
 		r.register = newRegister(r.plan.Seed)
-		r.register.told = r.note
+		r.register.logf = r.note
 	}
 	r.cell = chubbytest.NewCell(t, r.plan.Nodes, r.options)
 	r.cell.Leader()
@@ -238,33 +238,33 @@ func (r *run) simulate(t *testing.T) {
 		rng := rand.New(rand.NewPCG(rng.Uint64(), 0))
 		callers.Go(func() { r.watch(ctx, rng, i) })
 	}
-	callers.Go(func() { r.grow(ctx, rand.New(rand.NewPCG(r.plan.Seed, 2))) })
+	callers.Go(func() { r.incrementCounter(ctx, rand.New(rand.NewPCG(r.plan.Seed, 2))) })
 	for i := range r.plan.Nodes {
-		callers.Go(func() { r.readOn(ctx, rand.New(rand.NewPCG(r.plan.Seed, 3+uint64(i))), i) })
+		callers.Go(func() { r.readCounter(ctx, rand.New(rand.NewPCG(r.plan.Seed, 3+uint64(i))), i) })
 	}
 	callers.Go(func() { r.lookAtStates(ctx) })
-	callers.Go(func() { r.useBriefs(ctx, rand.New(rand.NewPCG(r.plan.Seed, 40))) })
+	callers.Go(func() { r.useTTLFiles(ctx, rand.New(rand.NewPCG(r.plan.Seed, 40))) })
 	quiet, still := context.WithCancel(context.Background())
 	defer still()
 	var observers sync.WaitGroup
 	for i := range 3 {
 		rng := rand.New(rand.NewPCG(r.plan.Seed, 20+uint64(i)))
-		observers.Go(func() { r.observe(ctx, quiet, rng, i) })
+		observers.Go(func() { r.observeCounter(ctx, quiet, rng, i) })
 	}
 	callers.Go(func() {
 		time.Sleep(time.Until(begun.Add(r.plan.Calm + r.plan.settle())))
-		r.abandon()
+		r.killCachingClient()
 	})
 	faults.Wait()
 	r.answers()
-	r.level()
+	r.awaitPairRedundant()
 	r.inflict(r.plan.Trial)
 	r.answers()
 	time.Sleep(time.Until(begun.Add(r.plan.Length)))
 	cancel()
 	callers.Wait()
 	r.frees()
-	r.briefsEnd()
+	r.awaitTTLFilesGone()
 	r.finish()
 	still()
 	observers.Wait()

@@ -9,15 +9,17 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// step is something that an operator does to a whole cell, or that befalls it. After each step the
-// cell must heal.
+// step is something that an operator does to a whole cell, or that happens to the cell. After each
+// step the cell must heal.
 type step struct {
 	name string
 	fits func(*fleet) bool
 	take func(*fleet)
-	// calm: the step takes all the failures that the cell can bear, so no weather may add to them.
-	calm bool
-	// last: the step breaks an assumption of the library for good, so the cell need not heal.
+	// noFaults is set if the step uses up all failures that the cell tolerates, so that no
+	// background fault may be added.
+	noFaults bool
+	// last is set if the step breaks an assumption of the library for good, so that the cell need
+	// not heal.
 	last bool
 }
 
@@ -26,35 +28,40 @@ var steps = []step{
 	{name: "update without Close", fits: bearsFailure, take: func(f *fleet) { f.update(killed) }},
 	{name: "version that crashes", fits: bearsFailure, take: (*fleet).undoCrashingVersion},
 	{name: "restart of all", fits: always, take: (*fleet).restartAll},
-	{name: "service leader dies", fits: both(releasesOnCrash, bearsFailure), take: (*fleet).killServiceLeader, calm: true},
+	{
+		name:     "service leader dies",
+		fits:     both(releasesOnCrash, bearsFailure),
+		take:     (*fleet).killServiceLeader,
+		noFaults: true,
+	},
 	{name: "witness added or dropped", fits: hasTwoVoters, take: (*fleet).toggleWitness},
 
-	{name: "update with surge", fits: isDeployment, take: (*fleet).updateWithSurge, calm: true},
+	{name: "update with surge", fits: isDeployment, take: (*fleet).updateWithSurge, noFaults: true},
 	{name: "missing image", fits: isDiskless, take: (*fleet).undoMissingImage},
-	{name: "scaling", fits: isDiskless, take: (*fleet).scale, calm: true},
-	{name: "blue and green", fits: isDiskless, take: (*fleet).switchToGreen, calm: true},
-	{name: "green that crashes", fits: isDiskless, take: (*fleet).dropCrashingGreen, calm: true},
-	{name: "pods lost", fits: both(isDiskless, bearsFailure), take: (*fleet).losePods, calm: true},
-	{name: "most pods lost", fits: isDeployment, take: (*fleet).loseMostPods, calm: true},
+	{name: "scaling", fits: isDiskless, take: (*fleet).scaleReplicas, noFaults: true},
+	{name: "blue and green", fits: isDiskless, take: (*fleet).switchToGreen, noFaults: true},
+	{name: "green that crashes", fits: isDiskless, take: (*fleet).dropCrashingGreen, noFaults: true},
+	{name: "pods lost", fits: both(isDiskless, bearsFailure), take: (*fleet).losePods, noFaults: true},
+	{name: "most pods lost", fits: isDeployment, take: (*fleet).loseMostPods, noFaults: true},
 
 	{name: "member added", fits: both(hasDisks, hasRoom), take: (*fleet).addMember},
 	{name: "member removed", fits: both(hasDisks, hasThreeVoters), take: (*fleet).removeAnyMember},
 	{name: "new machine", fits: hasDisks, take: (*fleet).moveMember},
-	{name: "disk lost", fits: both(hasDisks, bearsFailure), take: (*fleet).loseDisk, calm: true},
-	{name: "spare takes a place", fits: both(replacesByItself, bearsFailure), take: (*fleet).useSpare, calm: true},
-	{name: "most disks lost", fits: hasDisks, take: (*fleet).loseMostDisks, calm: true},
+	{name: "disk lost", fits: both(hasDisks, bearsFailure), take: (*fleet).loseDisk, noFaults: true},
+	{name: "spare takes a place", fits: both(replacesByItself, bearsFailure), take: (*fleet).useSpare, noFaults: true},
+	{name: "most disks lost", fits: hasDisks, take: (*fleet).loseMostDisks, noFaults: true},
 
-	{name: "flapping line", fits: hasWitness, take: (*fleet).flapLine, calm: true},
-	{name: "register deleted", fits: hasWitness, take: (*fleet).deleteRegister, calm: true},
-	{name: "read-only credentials", fits: both(hasWitness, hasDisks), take: (*fleet).denyWrites, calm: true},
-	{name: "old disk starts first", fits: both(hasWitness, hasDisks), take: (*fleet).startOldDisk, calm: true},
-	{name: "store set back", fits: both(hasWitness, hasDisks), take: (*fleet).setStoreBack, calm: true, last: true},
+	{name: "flapping line", fits: hasWitness, take: (*fleet).flapLine, noFaults: true},
+	{name: "register deleted", fits: hasWitness, take: (*fleet).deleteRegister, noFaults: true},
+	{name: "read-only credentials", fits: both(hasWitness, hasDisks), take: (*fleet).denyWrites, noFaults: true},
+	{name: "old disk starts first", fits: both(hasWitness, hasDisks), take: (*fleet).startOldDisk, noFaults: true},
+	{name: "store set back", fits: both(hasWitness, hasDisks), take: (*fleet).setStoreBack, noFaults: true, last: true},
 }
 
 func always(*fleet) bool             { return true }
-func isDiskless(f *fleet) bool       { return f.mix.diskless() }
+func isDiskless(f *fleet) bool       { return f.config.diskless() }
 func isDeployment(f *fleet) bool     { return isDiskless(f) && hasThreeVoters(f) }
-func hasDisks(f *fleet) bool         { return !f.mix.diskless() }
+func hasDisks(f *fleet) bool         { return !f.config.diskless() }
 func hasRoom(f *fleet) bool          { return len(f.replicas()) < 5 }
 func hasTwoVoters(f *fleet) bool     { return len(f.replicas()) == 2 }
 func hasThreeVoters(f *fleet) bool   { return len(f.replicas()) >= 3 }
@@ -68,7 +75,7 @@ func both(a, b func(*fleet) bool) func(*fleet) bool {
 
 func (f *fleet) update(how ending) {
 	f.newVersion()
-	f.deploy(how)
+	f.deployVersion(how)
 }
 
 // updateWithSurge is the default update of a Deployment: a quarter more, and a quarter unavailable.
@@ -93,7 +100,7 @@ func (f *fleet) undoCrashingVersion() {
 		return
 	}
 	// The pods that crash use up the failures that the cell can bear.
-	f.stopWeather()
+	f.stopFaults()
 	s := f.oneByOne(closed)
 	f.version = bad
 	f.rollOutFor(20*time.Second+upTo(f.rng, 40*time.Second), n, s)
@@ -105,7 +112,7 @@ func (f *fleet) undoMissingImage() {
 	n, s := len(f.replicas()), f.oneByOne(closed)
 	f.version.missing = true
 	f.rollOutFor(upTo(f.rng, 20*time.Second), n, s)
-	f.mayCash()
+	f.maybeTestPromise()
 	f.version.missing = false
 	f.rollOut(n, s)
 }
@@ -114,9 +121,9 @@ func (f *fleet) undoMissingImage() {
 func (f *fleet) restartAll() {
 	all, how := f.replicas(), pick(f.rng, closed, killed, powerCut)
 	if isDiskless(f) {
-		f.ledger.excuse()
-		f.remove(how, all...)
-		all = f.create(len(all), f.version)
+		f.ledger.allowDataLoss()
+		f.removeReplicas(how, all...)
+		all = f.createReplicas(len(all), f.version)
 	} else {
 		f.stopAll(all, how)
 	}
@@ -128,40 +135,41 @@ func (f *fleet) restartAll() {
 
 func (f *fleet) toggleWitness() {
 	f.version.witness = !f.version.witness
-	f.deploy(closed)
-	f.mayCash()
+	f.deployVersion(closed)
+	f.maybeTestPromise()
 	if !f.version.witness && oneIn(f.rng, 2) {
-		f.grow(1)
-		f.mayCash()
+		f.addReplicas(1)
+		f.maybeTestPromise()
 		f.adjustExpect()
 	}
 }
 
-// grow starts n more replicas together.
-func (f *fleet) grow(n int) {
-	made := f.create(n, f.version)
+// addReplicas starts n more replicas together.
+func (f *fleet) addReplicas(n int) {
+	made := f.createReplicas(n, f.version)
 	f.startAll(made[1:])
 	f.bringUp(made[0])
 	f.awaitReady(made...)
 }
 
-// scale changes the number of pods, sometimes by way of many more. Pods that go close together.
-func (f *fleet) scale() {
+// scaleReplicas changes the number of pods, sometimes by way of many more. The pods that go are
+// closed together.
+func (f *fleet) scaleReplicas() {
 	sizes := []int{pick(f.rng, 2, 3, 3, 3, 4, 5, 7)}
-	if !f.mix.secret && oneIn(f.rng, 5) {
+	if !f.config.secret && oneIn(f.rng, 5) {
 		sizes = []int{pick(f.rng, 12, 16), pick(f.rng, 3, 9)}
 	}
 	for _, want := range sizes {
 		all := f.replicas()
 		if want > len(all) {
-			f.grow(want - len(all))
+			f.addReplicas(want - len(all))
 			continue
 		}
 		if oneIn(f.rng, 2) {
 			all = shuffled(f.rng, all)
 		}
-		f.remove(closed, all[want:]...)
-		f.mayCash()
+		f.removeReplicas(closed, all[want:]...)
+		f.maybeTestPromise()
 	}
 	f.adjustExpect()
 }
@@ -169,36 +177,36 @@ func (f *fleet) scale() {
 // adjustExpect rolls out another Expect if the present one does not suit the number of replicas.
 func (f *fleet) adjustExpect() {
 	n := len(f.replicas())
-	if !f.mix.expect || f.version.expect <= n && (2*f.version.expect > n || f.version.expect == votersMost) {
+	if !f.config.expect || f.version.expect <= n && (2*f.version.expect > n || f.version.expect == votersMost) {
 		return
 	}
 	f.heal()
-	f.count("Expect changed")
+	f.countEvent("Expect changed")
 	f.version.expect = min(n, votersMost)
-	f.deploy(closed)
+	f.deployVersion(closed)
 }
 
 // switchToGreen starts a second Deployment, and deletes the first when all new pods are ready.
 func (f *fleet) switchToGreen() {
 	blue := f.replicas()
 	f.newVersion()
-	f.grow(len(blue))
+	f.addReplicas(len(blue))
 	f.sleep(pick(f.rng, time.Millisecond, 10*time.Second))
-	f.remove(closed, blue...)
-	f.mayCash()
+	f.removeReplicas(closed, blue...)
+	f.maybeTestPromise()
 }
 
 // dropCrashingGreen starts a second Deployment whose pods die within seconds, and deletes it again.
 func (f *fleet) dropCrashingGreen() {
 	bad := f.version
 	bad.crashAfter = upTo(f.rng, 5*time.Second)
-	green := f.create(len(f.replicas()), bad)
+	green := f.createReplicas(len(f.replicas()), bad)
 	f.startAll(green)
 	time.Sleep(10*time.Second + upTo(f.rng, 30*time.Second))
-	if err := f.goesOn(); err != nil {
-		f.fatal("the pods that do not crash take no write: %v", err)
+	if err := f.checkCellTakesWrites(); err != nil {
+		f.fatalf("the pods that do not crash take no write: %v", err)
 	}
-	f.remove(closed, green...)
+	f.removeReplicas(closed, green...)
 }
 
 // losePods loses one pod after the other. Each is replaced at once, and the next goes 20 s later.
@@ -209,34 +217,34 @@ func (f *fleet) losePods() {
 		f.sleep(2 * time.Second)
 		f.startAll([]*replica{r})
 		time.Sleep(time.Until(next))
-		if !r.available(0) {
-			f.fatal("%s replaces a lost pod, and is not ready after 20 s", r)
+		if !r.isAvailable(0) {
+			f.fatalf("%s replaces a lost pod, and is not ready after 20 s", r)
 		}
 	}
 }
 
-// loseMostPods takes the majority away, so that the pods must found a new cell. Sometimes one of the
-// new pods never gets a process.
+// loseMostPods takes the majority away, so that the pods must found a new cell. Sometimes one of
+// the new pods never gets a process.
 func (f *fleet) loseMostPods() {
-	f.ledger.excuse()
+	f.ledger.allowDataLoss()
 	lost := f.chooseVictims(f.replicas(), min(len(f.replicas()), votersMost)/2+1)
-	f.remove(pick(f.rng, killed, powerCut), lost...)
-	made := f.create(len(lost), f.version)
+	f.removeReplicas(pick(f.rng, killed, powerCut), lost...)
+	made := f.createReplicas(len(lost), f.version)
 	made[0].version.missing = oneIn(f.rng, 2)
 	f.startAll(made)
 	if made[0].version.missing {
-		f.cure()
+		f.healWithCures()
 	}
 }
 
 func (f *fleet) addMember() {
-	f.grow(1)
+	f.addReplicas(1)
 	f.adjustExpect()
 }
 
 func (f *fleet) removeAnyMember() {
 	f.removeMember(f.anyReplica())
-	f.mayCash()
+	f.maybeTestPromise()
 	f.adjustExpect()
 }
 
@@ -246,26 +254,26 @@ func (f *fleet) removeMember(r *replica) {
 		f.stop(r, closed)
 	}
 	r.removed.Store(true)
-	f.insist("remove "+r.id, func(ctx context.Context, n *chubby.Node) error {
+	f.retryOperatorCall("remove "+r.id, func(ctx context.Context, n *chubby.Node) error {
 		err := n.RemoveMember(ctx, r.id)
 		if errors.Is(err, chubby.ErrNotFound) {
 			return nil // an earlier call did it
 		}
 		return err
 	})
-	f.remove(closed, r)
+	f.removeReplicas(closed, r)
 }
 
 // moveMember gives a new machine a vote, and removes an old one.
 func (f *fleet) moveMember() {
 	old := f.anyReplica()
-	f.grow(1)
+	f.addReplicas(1)
 	f.removeMember(old)
-	f.mayCash()
+	f.maybeTestPromise()
 }
 
-// loseDisk starts a member again with an empty disk. The operator replaces it at once, or leaves that
-// to AutoReplace or to the advice of status.
+// loseDisk starts a member again with an empty disk. The operator replaces it at once, or leaves
+// that to AutoReplace or to the advice of status.
 func (f *fleet) loseDisk() {
 	r := f.anyReplica()
 	f.stop(r, powerCut)
@@ -275,9 +283,9 @@ func (f *fleet) loseDisk() {
 	switch {
 	case oneIn(f.rng, 2):
 		f.replaceMember(r)
-		f.mayCash()
+		f.maybeTestPromise()
 	case !replacesByItself(f):
-		f.cure()
+		f.healWithCures()
 	}
 }
 
@@ -286,40 +294,43 @@ func (f *fleet) useSpare() {
 	voters := f.replicas()
 	spare := &replica{version: f.version}
 	spare.spare.Store(true)
-	f.add(spare)
+	f.addReplica(spare)
 	f.bringUp(spare)
 	f.heal()
 	lost := pick(f.rng, voters...)
-	f.remove(powerCut, lost)
+	f.removeReplicas(powerCut, lost)
 	if len(voters)%2 == 0 && len(voters) > 2 {
 		// With an even number of voters, AutoReplace gives no spare a vote.
 		f.removeMember(lost)
-		f.insist("promote "+spare.id, func(ctx context.Context, n *chubby.Node) error {
+		f.retryOperatorCall("promote "+spare.id, func(ctx context.Context, n *chubby.Node) error {
 			return n.AddVoter(ctx, spare.id, spare.addr())
 		})
 	}
 	hasVote := func() bool {
-		return slices.ContainsFunc(f.leaderStatus().Members, func(m chubby.Member) bool { return m.ID == spare.id && m.Voter })
+		return slices.ContainsFunc(f.leaderStatus().Members, func(m chubby.Member) bool {
+			return m.ID == spare.id && m.Voter
+		})
 	}
-	if !f.await(hasVote) {
-		f.fatal("%s is lost, and the spare %s has no vote after %v", lost, spare, healTime)
+	if !f.awaitCondition(hasVote) {
+		f.fatalf("%s is lost, and the spare %s has no vote after %v", lost, spare, healTime)
 	}
 	spare.spare.Store(false)
-	f.mayCash()
+	f.maybeTestPromise()
 }
 
-// loseMostDisks takes the majority away for good. In a pair, the node that was alone loses its disk.
+// loseMostDisks takes the majority away for good. In a pair, the node that was alone loses its
+// disk.
 func (f *fleet) loseMostDisks() {
 	all := shuffled(f.rng, f.replicas())
 	lost := all[:(len(all)+1)/2]
 	if hasWitness(f) {
 		f.stop(all[1], closed)
-		if err := f.goesOn(); err != nil {
-			f.fatal("%s was closed, and the other node does not go on: %v", all[1], err)
+		if err := f.checkCellTakesWrites(); err != nil {
+			f.fatalf("%s was closed, and the other node does not go on: %v", all[1], err)
 		}
 	}
-	f.ledger.excuse()
+	f.ledger.allowDataLoss()
 	f.stopAll(lost, powerCut)
 	f.startAll(without(all, lost...))
-	f.cure()
+	f.healWithCures()
 }

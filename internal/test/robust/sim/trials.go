@@ -17,25 +17,26 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// A trial is a course of events that no mixture of faults makes often enough. Each cell has one, when all its faults are over and
-// its callers go on: so whatever goes wrong in it has no other cause, and its judge can be strict. At its end the cell is whole.
+// A trial is a sequence of events that no random mixture of faults makes often enough. Each cell
+// has one trial, after its faults are over and while its callers continue. So a failure in the
+// trial has no other cause, and the checks can be strict. At the end of a trial the cell is whole.
 //
-// It returns false if the moment that it waited for did not come.
+// A trial returns false if the moment that it waited for did not come.
 var trials = map[Kind]func(*run, Fault) bool{
 	NewVoter: (*run).dieBeforeVote,
-	Rolling:  (*run).roll,
+	Rolling:  (*run).replaceMachines,
 	Loggers:  (*run).hangLoggers,
-	Names:    (*run).nameSlowly,
-	Deploy:   (*run).deploy,
+	Names:    (*run).delayNameService,
+	Deploy:   (*run).closeAllAtOnce,
 	Line:     (*run).cutLine,
-	Narrow:   (*run).loseLarge,
-	SetBack:  (*run).setBack,
-	Clone:    (*run).clone,
-	Silence:  (*run).fallSilent,
+	Narrow:   (*run).dropLargePackets,
+	SetBack:  (*run).setDiskBack,
+	Clone:    (*run).cloneMember,
+	Silence:  (*run).stallHomeMember,
 }
 
-// members gives what a node knows of the others, by ID.
-func members(n *chubby.Node) map[string]chubby.Member {
+// membersByID returns the members as a node knows them.
+func membersByID(n *chubby.Node) map[string]chubby.Member {
 	all := make(map[string]chubby.Member)
 	for _, m := range n.Status().Members {
 		all[m.ID] = m
@@ -43,9 +44,9 @@ func members(n *chubby.Node) map[string]chubby.Member {
 	return all
 }
 
-// until looks every few milliseconds whether something is so, for d at most.
-func until(d time.Duration, so func() bool) bool {
-	for end := time.Now().Add(d); !so(); time.Sleep(5 * time.Millisecond) {
+// waitUntil reports whether a condition comes true within d. It checks every 5 ms.
+func waitUntil(d time.Duration, condition func() bool) bool {
+	for end := time.Now().Add(d); !condition(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
 			return false
 		}
@@ -53,8 +54,8 @@ func until(d time.Duration, so func() bool) bool {
 	return true
 }
 
-// dieBeforeVote has half of the voters die in the moment in which another member gets its vote. With it a majority is left that has
-// a leader, and whoever waits for an answer of the dead must not wait for ever.
+// dieBeforeVote kills half of the voters just before another member gets its vote. With the new
+// voter a majority and a leader are left, so no read may wait for ever for the dead voters.
 func (r *run) dieBeforeVote(f Fault) bool {
 	lead := r.leader()
 	if lead < 0 || lead >= r.plan.Nodes {
@@ -63,13 +64,13 @@ func (r *run) dieBeforeVote(f Fault) bool {
 	node, comes := r.cell.Node(lead), (lead+1)%r.plan.Nodes
 	id := fmt.Sprint("n", comes)
 	r.cell.Crash(comes)
-	r.succeed(comes) // and now the number of voters is even
+	r.succeed(comes) // the number of voters is even now
 	defer r.awaitVote(lead, id)
-	if !until(r.plan.settle(), func() bool { return members(node)[id].WantsVote }) {
+	if !waitUntil(r.plan.settle(), func() bool { return membersByID(node)[id].WantsVote }) {
 		return false
 	}
-	// The leader gives the vote after three heartbeats in which the member has kept up, and leads for less than one when it hears no
-	// majority.
+	// The leader gives the vote after three heartbeats in which the member has kept up, and leads
+	// for less than one when it hears no majority.
 	time.Sleep(r.plan.Heartbeat*3 - f.For%(r.plan.Heartbeat/2))
 	reads, stop := context.WithCancel(context.Background())
 	var readers sync.WaitGroup
@@ -79,7 +80,7 @@ func (r *run) dieBeforeVote(f Fault) bool {
 		readers.Go(func() {
 			for ; reads.Err() == nil; pause(reads, time.Millisecond) {
 				call, cancel := context.WithTimeout(reads, r.plan.Heartbeat)
-				_, _ = node.Members(call) // which the leader answers when a majority has confirmed it
+				_, _ = node.Members(call) // the leader answers this only after a quorum check
 				cancel()
 			}
 		})
@@ -89,21 +90,23 @@ func (r *run) dieBeforeVote(f Fault) bool {
 		r.cell.Crash(dead)
 		defer r.cell.Restart(dead)
 	}
-	if !until(r.plan.Heartbeat, func() bool { return members(node)[id].Voter }) || node.Status().Role != chubby.RoleLeader {
+	if !waitUntil(r.plan.Heartbeat, func() bool { return membersByID(node)[id].Voter }) ||
+		node.Status().Role != chubby.RoleLeader {
 		return false
 	}
 	call, cancel := context.WithTimeout(context.Background(), 2*r.plan.settle())
 	defer cancel()
 	start := time.Now()
 	if _, err := node.Get(call, account(0)); err != nil {
-		r.fail("%s got its vote when others died, a majority is there, and n%d reads nothing for %v: %v", id, lead, time.Since(start), err)
+		r.fail("%s got its vote when others died, a majority is there, and n%d reads nothing for %v: %v",
+			id, lead, time.Since(start), err)
 	}
 	return true
 }
 
-// roll replaces machines by others with empty disks, each when the cell says that this may be: the new member is ready, or the page of
-// the cell says HEALTHY.
-func (r *run) roll(f Fault) bool {
+// replaceMachines replaces machines one by one with others that have empty disks. It takes the next
+// machine when the new member is ready, or when its status page says HEALTHY.
+func (r *run) replaceMachines(f Fault) bool {
 	for step := range 3 {
 		i := (f.Node + step) % r.plan.Nodes
 		r.cell.Crash(i)
@@ -128,8 +131,9 @@ func (r *run) roll(f Fault) bool {
 	return true
 }
 
-// hangLoggers has the loggers of all programs hang, as those do that write to a disk or a network that hangs. The cell elects another leader
-// and answers, and a holder that waits for the end of its lock is told of it before somebody else has it.
+// hangLoggers blocks the loggers of all programs, as a hanging disk or network would. The cell must
+// still elect another leader and answer. A holder must learn of the end of its lock before another
+// process gets the lock.
 func (r *run) hangLoggers(f Fault) bool {
 	lead := r.leader()
 	if lead < 0 || lead >= r.plan.Nodes {
@@ -149,7 +153,8 @@ func (r *run) hangLoggers(f Fault) bool {
 	if err != nil {
 		return false
 	}
-	if _, err := c.Lock(ctx, path+"/short", chubby.MaxHold(100*time.Millisecond)); err != nil { // there is a line when it ends
+	// The end of this lock is logged.
+	if _, err := c.Lock(ctx, path+"/short", chubby.MaxHold(100*time.Millisecond)); err != nil {
 		return false
 	}
 	var ids []string
@@ -159,8 +164,8 @@ func (r *run) hangLoggers(f Fault) bool {
 		r.net.Cut(ids[i], host)
 	}
 	defer r.cell.Heal()
-	end := r.mute(ids...)
-	defer time.AfterFunc(time.Minute, end).Stop() // else who waits for a logger would never end
+	end := r.blockLoggers(ids...)
+	defer time.AfterFunc(time.Minute, end).Stop() // otherwise a goroutine that waits for a logger would never end
 	old, closed := r.cell.Node(lead), make(chan struct{})
 	defer func() {
 		end()
@@ -170,9 +175,9 @@ func (r *run) hangLoggers(f Fault) bool {
 	start := time.Now()
 	go func() {
 		defer close(closed)
-		r.cell.Crash(lead) // which waits for the logger at last
+		r.cell.Crash(lead) // Crash waits for the logger at its end
 	}()
-	if !until(10*time.Second, func() bool { return isDone(old) }) {
+	if !waitUntil(10*time.Second, func() bool { return isDone(old) }) {
 		r.fail("loggers hang, and n%d has not ended after %v", lead, time.Since(start))
 	}
 	start = time.Now()
@@ -199,8 +204,8 @@ func (r *run) hangLoggers(f Fault) bool {
 	return true
 }
 
-// mute has loggers hang, until the function it returns is called: those of some nodes, and of all dialled clients.
-func (r *run) mute(ids ...string) (end func()) {
+// blockLoggers blocks the loggers of these nodes and of all dialled clients, until end is called.
+func (r *run) blockLoggers(ids ...string) (end func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	hang := []*seat{&r.visitors}
@@ -226,12 +231,12 @@ func isDone(n *chubby.Node) bool {
 	}
 }
 
-// nameSlowly has the name service take 5 s for an answer, as one does whose first server is down. A client that is new finds the cell, and
-// a member that starts again is soon back.
-func (r *run) nameSlowly(f Fault) bool {
+// delayNameService makes the name service take 5 s for an answer, as it does when its first server
+// is down. A new client must still find the cell, and a restarted member must be back soon.
+func (r *run) delayNameService(f Fault) bool {
 	const late = 5 * time.Second
-	r.outside.names.Store(int64(late))
-	defer r.outside.names.Store(0)
+	r.outside.nameDelay.Store(int64(late))
+	defer r.outside.nameDelay.Store(0)
 	r.cell.Stop(f.Node)
 	r.cell.Restart(f.Node)
 	start := time.Now()
@@ -249,9 +254,9 @@ func (r *run) nameSlowly(f Fault) bool {
 	return true
 }
 
-// deploy closes all members at the same moment and starts them again, one of them late. What their programs held is free as soon as there is
-// a cell leader.
-func (r *run) deploy(f Fault) bool {
+// closeAllAtOnce closes all members at the same moment and starts them again, one of them late. The
+// locks that their programs held must be free as soon as there is a cell leader.
+func (r *run) closeAllAtOnce(f Fault) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	path := func(i int) string { return fmt.Sprint("/deployed/", i) }
@@ -274,17 +279,20 @@ func (r *run) deploy(f Fault) bool {
 	for i := range r.plan.Nodes {
 		l, err := r.place((f.Node+1)%r.plan.Nodes).Lock(ctx, path(i))
 		if took := time.Since(start); err != nil || took > bound {
-			r.fail("all members were closed in good order, and all but n%d started again: a lock of n%d is shut for %v, bound %v: %v", f.Node, i, took, bound, err)
+			r.fail("all members were closed in good order, and all but n%d started again: "+
+				"a lock of n%d is shut for %v, bound %v: %v",
+				f.Node, i, took, bound, err)
 		}
 		if err == nil {
-			_ = l.Unlock(ctx) // nobody waits for it
+			_ = l.Unlock(ctx) // nobody waits for the lock
 		}
 	}
 	r.cell.Restart(f.Node)
-	return r.plan.Lease > bound // else the locks would have been free soon in any case
+	return r.plan.Lease > bound // otherwise the locks would have been free soon in any case
 }
 
-// cutLine breaks the line between a member and the cell leader, which both reach the others. The member's program goes on.
+// cutLine breaks the connection between one member and the cell leader, while both reach the other
+// members. The member's program must continue.
 func (r *run) cutLine(f Fault) bool {
 	lead := r.leader()
 	if lead < 0 || lead >= r.plan.Nodes {
@@ -302,37 +310,42 @@ func (r *run) cutLine(f Fault) bool {
 	defer r.cell.Heal()
 	start := time.Now()
 	_, err = r.place(far).Set(ctx, "/far", nil)
-	for errors.Is(err, chubby.ErrUncertain) { // a short lease was over before the two had found a way around
+	for errors.Is(err, chubby.ErrUncertain) { // a short lease ended before the two had found a relay
 		_, err = r.place(far).Set(ctx, "/far", nil)
 	}
 	if took, bound := time.Since(start), 2*r.plan.settle(); err != nil || took > bound {
-		r.fail("n%d and the cell leader n%d do not reach each other, and both reach others: a write took %v, bound %v: %v", far, lead, took, bound, err)
+		r.fail("n%d and the cell leader n%d do not reach each other, and both reach others: a write took %v, bound %v: %v",
+			far, lead, took, bound, err)
 	}
 	time.Sleep(2 * r.plan.Lease)
-	// The way around takes ten heartbeats, and a third of the lease may have passed since the last KeepAlive; see docs/guarantees.md.
+	// Finding a relay takes ten heartbeats, and a third of the lease may have passed since the last
+	// KeepAlive; see docs/guarantees.md.
 	if r.plan.Clocks != Wild && r.plan.Lease > max(r.plan.settle(), 15*r.plan.Heartbeat) && l.Context().Err() != nil {
-		r.fail("n%d and the cell leader n%d do not reach each other, and both reach others: a lock is lost: %v", far, lead, context.Cause(l.Context()))
+		r.fail("n%d and the cell leader n%d do not reach each other, and both reach others: a lock is lost: %v",
+			far, lead, context.Cause(l.Context()))
 	}
-	_ = l.Unlock(ctx) // it may be lost
+	_ = l.Unlock(ctx) // the lock may be lost
 	return true
 }
 
-// loseLarge has everything large vanish that the cell leader sends, as on a way with smaller packets of which nobody is told. Its
-// heartbeats arrive. The others must not wait for it for ever.
-func (r *run) loseLarge(f Fault) bool {
+// dropLargePackets drops every large message that the cell leader sends, as a route with a wrong
+// MTU does. The leader's heartbeats still arrive. The other members must not wait for this leader
+// for ever.
+func (r *run) dropLargePackets(f Fault) bool {
 	lead := r.leader()
 	if lead < 0 || lead >= r.plan.Nodes {
 		return false
 	}
 	name := fmt.Sprint("n", lead)
-	r.outside.narrow.Store(&name)
-	defer r.outside.narrow.Store(nil)
-	patience := max(10*time.Second, 25*r.plan.Heartbeat) // of the cell leader with such a way, see docs/guarantees.md
-	ctx, cancel := context.WithTimeout(context.Background(), patience+2*r.plan.settle())
+	r.outside.narrowHost.Store(&name)
+	defer r.outside.narrowHost.Store(nil)
+	// After this time such a leader gives up; see docs/guarantees.md.
+	timeout := max(10*time.Second, 25*r.plan.Heartbeat)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout+2*r.plan.settle())
 	defer cancel()
 	var large sync.WaitGroup
 	large.Go(func() {
-		_, _ = r.place(lead).Set(ctx, "/large", make([]byte, 20*narrowest)) // whatever becomes of it
+		_, _ = r.place(lead).Set(ctx, "/large", make([]byte, 20*packetBytesMax)) // any outcome will do
 	})
 	time.Sleep(100 * time.Millisecond)
 	start := time.Now()
@@ -344,8 +357,9 @@ func (r *run) loseLarge(f Fault) bool {
 	return true
 }
 
-// fallSilent has a member stand still that a client with a short lease talks to. The others are well, so the client keeps its lock.
-func (r *run) fallSilent(f Fault) bool {
+// stallHomeMember stalls the home member of a client with a short lease. The other members work, so
+// the client must keep its lock.
+func (r *run) stallHomeMember(f Fault) bool {
 	lead := r.leader()
 	if lead < 0 || lead >= r.plan.Nodes || r.plan.Clocks == Wild {
 		return false
@@ -354,7 +368,9 @@ func (r *run) fallSilent(f Fault) bool {
 	home, lease := (lead+1+f.Node%(r.plan.Nodes-1))%r.plan.Nodes, max(5*r.plan.Heartbeat, 1500*time.Millisecond)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	c, err := r.dialWith(ctx, host, r.net.Host(host), 0, r.plan.Nodes, func(o *chubby.DialOptions) { o.SessionLease, o.CacheBytes = lease, 0 })
+	c, err := r.dialWith(ctx, host, r.net.Host(host), 0, r.plan.Nodes, func(o *chubby.DialOptions) {
+		o.SessionLease, o.CacheBytes = lease, 0
+	})
 	if err != nil {
 		return false
 	}
@@ -366,7 +382,7 @@ func (r *run) fallSilent(f Fault) bool {
 		}
 	}
 	defer r.cell.Heal()
-	time.Sleep(10 * time.Second) // in which it finds this home
+	time.Sleep(10 * time.Second) // lets the client move to this home
 	r.cell.Heal()
 	l, err := c.Lock(ctx, "/silence")
 	if err != nil {
@@ -376,15 +392,16 @@ func (r *run) fallSilent(f Fault) bool {
 	r.cell.Stall(home)
 	time.Sleep(3 * lease)
 	if err := l.Context().Err(); err != nil {
-		r.fail("n%d fell silent, and the others are well: a client with a lease of %v lost its lock: %v", home, lease, context.Cause(l.Context()))
+		r.fail("n%d fell silent, and the others are well: a client with a lease of %v lost its lock: %v",
+			home, lease, context.Cause(l.Context()))
 	}
 	r.cell.Resume(home)
 	return true
 }
 
-// setBack sets the disk of a member back to an older copy, after writes of which no more than a majority has heard. Such a disk must not
-// vote: the cell leader and it would make a majority that has forgotten them.
-func (r *run) setBack(f Fault) bool {
+// setDiskBack replaces a member's disk with an older copy, after writes that only a bare majority
+// has. That disk must not vote, because it could form a majority that lacks these writes.
+func (r *run) setDiskBack(f Fault) bool {
 	lead := r.leader()
 	if lead < 0 || lead >= r.plan.Nodes {
 		return false
@@ -403,12 +420,12 @@ func (r *run) setBack(f Fault) bool {
 		r.cell.Stop(away[len(away)-1])
 	}
 	for range 5 {
-		r.growOnce(ctx, r.place(old))
+		r.incrementOnce(ctx, r.place(old))
 	}
 	r.cell.Stop(old)
 	s.older.Store(copied)
 	r.cell.Restart(old)
-	if back := r.cell.Node(old); !until(10*time.Second, func() bool { return isDone(back) }) {
+	if back := r.cell.Node(old); !waitUntil(10*time.Second, func() bool { return isDone(back) }) {
 		r.fail("the disk of %s was set back to an older copy, and it goes on", id)
 	}
 	for _, i := range away {
@@ -416,7 +433,7 @@ func (r *run) setBack(f Fault) bool {
 	}
 	before := r.acked.Load()
 	r.insist("a read after a disk was set back", func(ctx context.Context) error {
-		e, err := r.place(lead).Get(ctx, hot)
+		e, err := r.place(lead).Get(ctx, hotCounter)
 		if v, _ := strconv.ParseInt(string(e.Data), 10, 64); err == nil && v < before {
 			r.fail("the disk of %s was set back: n%d reads %d after %d was acknowledged", id, lead, v, before)
 		}
@@ -428,9 +445,9 @@ func (r *run) setBack(f Fault) bool {
 	return true
 }
 
-// clone starts a copy of a member's machine beside it. The two would vote and acknowledge in one name; so the copy stops, and the member
-// goes on.
-func (r *run) clone(f Fault) bool {
+// cloneMember starts a copy of a member's machine beside the member. Both would vote and
+// acknowledge under one name. So the copy must stop, and the member must continue.
+func (r *run) cloneMember(f Fault) bool {
 	const host = "copy"
 	id, peers := fmt.Sprint("n", f.Node), make(map[string]string)
 	for i := range r.plan.Nodes {
@@ -440,15 +457,22 @@ func (r *run) clone(f Fault) bool {
 	disk := r.seats[id].hooks.Disk.Copy()
 	r.mu.Unlock()
 	n, err := chubby.Open(chubby.Options{
-		ID: id, Cell: "test", Listen: host + ":1", Peers: peers, Network: r.net.Host(host), Hooks: &hook.Hooks{Disk: disk},
-		HeartbeatTimeout: r.plan.Heartbeat, SessionLease: r.plan.Lease, GracePeriod: r.plan.Grace,
+		ID:               id,
+		Cell:             "test",
+		Listen:           host + ":1",
+		Peers:            peers,
+		Network:          r.net.Host(host),
+		Hooks:            &hook.Hooks{Disk: disk},
+		HeartbeatTimeout: r.plan.Heartbeat,
+		SessionLease:     r.plan.Lease,
+		GracePeriod:      r.plan.Grace,
 	})
 	if err != nil {
 		r.fail("a copy of %s: %v", id, err)
 		return false
 	}
 	defer n.Close()
-	if !until(30*time.Second, func() bool { return isDone(n) }) {
+	if !waitUntil(30*time.Second, func() bool { return isDone(n) }) {
 		r.fail("a copy of %s runs beside it", id)
 	} else if !errors.Is(n.Err(), chubby.ErrInUse) {
 		r.fail("a copy of %s stopped with %v", id, n.Err())

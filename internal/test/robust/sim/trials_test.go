@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// quietly plays a trial in cells that have no other trouble, until its moment has come so many times.
+// quietly plays a trial in cells that have no other trouble, until its moment has come so many
+// times.
 func quietly(t *testing.T, kind Kind, times int) {
 	t.Helper()
 	seen := 0

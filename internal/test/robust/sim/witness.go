@@ -10,13 +10,14 @@ import (
 	"time"
 )
 
-// register is a witness's, behind a bad line: answers are slow, are lost before or after the write, or never come, some writes are done long
-// after their caller has given them up, and now and then it is away.
+// register is a witness's register behind a bad network. Answers are slow, requests and answers get
+// lost or hang, some writes happen long after their caller has given up, and now and then the
+// register is down.
 type register struct {
-	told func(format string, args ...any) // of each write
-	slow time.Duration                    // at most
-	bad  int                              // of a hundred calls
-	mu   struct {
+	logf        func(format string, args ...any) // logs each write
+	latencyMax  time.Duration                    // the longest time that a call takes
+	failPercent int                              // the percentage of calls that fail
+	mu          struct {
 		sync.Mutex
 		rng    *rand.Rand
 		value  []byte
@@ -24,21 +25,21 @@ type register struct {
 	}
 }
 
-// fate is what becomes of a call.
-type fate int
+// callOutcome is what happens to one call of the register.
+type callOutcome int
 
 const (
-	answered  fate = iota
-	lost           // on its way there
-	forgotten      // done, and the answer is lost
-	late           // done when nobody waits for it any more
+	answered     callOutcome = iota
+	requestLost              // the request is lost
+	answerLost               // the call is executed, and its answer is lost
+	executedLate             // the call fails, and is executed later
 	hangs
-	fates
+	callOutcomeCount
 )
 
 const (
-	awayEvery = 25 * time.Second
-	awayFor   = 5 * time.Second
+	outageEvery  = 25 * time.Second
+	outageLength = 5 * time.Second
 )
 
 var (
@@ -48,49 +49,52 @@ var (
 
 func newRegister(seed uint64) *register {
 	rng := rand.New(rand.NewPCG(seed, 50))
-	r := &register{slow: []time.Duration{5, 50, 500}[rng.IntN(3)] * time.Millisecond, bad: []int{0, 10, 30}[rng.IntN(3)]}
+	r := &register{
+		latencyMax:  []time.Duration{5, 50, 500}[rng.IntN(3)] * time.Millisecond,
+		failPercent: []int{0, 10, 30}[rng.IntN(3)],
+	}
 	r.mu.rng = rng
 	return r
 }
 
-// mend makes it a good one, for what is to be judged strictly.
-func (r *register) mend() {
+// clearFaults makes the register fast and reliable, for checks that must be strict.
+func (r *register) clearFaults() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.slow, r.bad = 5*time.Millisecond, 0
+	r.latencyMax, r.failPercent = 5*time.Millisecond, 0
 }
 
-// spoil makes answers take up to slow, and bad of a hundred calls fail.
-func (r *register) spoil(slow time.Duration, bad int) {
+// setFaults makes calls take up to slow, and makes bad percent of them fail.
+func (r *register) setFaults(slow time.Duration, bad int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.slow, r.bad = slow, bad
+	r.latencyMax, r.failPercent = slow, bad
 }
 
-// replace changes the value behind the nodes' backs, as an operator can.
-func (r *register) replace(value []byte) {
+// replaceValue changes the register's value without the nodes' knowledge, as an operator can.
+func (r *register) replaceValue(value []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.value = value
 	r.mu.writes++
 }
 
-func (r *register) draw() (wait time.Duration, f fate) {
+func (r *register) drawOutcome() (wait time.Duration, f callOutcome) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	wait = upTo(r.mu.rng, r.slow)
+	wait = upTo(r.mu.rng, r.latencyMax)
 	switch {
-	case r.bad == 0:
-	case time.Duration(time.Now().UnixNano())%awayEvery < awayFor:
-		f = lost
-	case r.mu.rng.IntN(100) < r.bad:
-		f = lost + fate(r.mu.rng.IntN(int(fates-lost)))
+	case r.failPercent == 0:
+	case time.Duration(time.Now().UnixNano())%outageEvery < outageLength:
+		f = requestLost
+	case r.mu.rng.IntN(100) < r.failPercent:
+		f = requestLost + callOutcome(r.mu.rng.IntN(int(callOutcomeCount-requestLost)))
 	}
 	return wait, f
 }
 
 func (r *register) Load(ctx context.Context) ([]byte, string, error) {
-	wait, f := r.draw()
+	wait, f := r.drawOutcome()
 	time.Sleep(wait / 2)
 	r.mu.Lock()
 	value, version := r.mu.value, strconv.Itoa(r.mu.writes)
@@ -107,23 +111,23 @@ func (r *register) Load(ctx context.Context) ([]byte, string, error) {
 }
 
 func (r *register) Swap(ctx context.Context, version string, value []byte) error {
-	wait, f := r.draw()
+	wait, f := r.drawOutcome()
 	time.Sleep(wait / 2)
 	switch f {
-	case lost:
+	case requestLost:
 		return errLine
-	case forgotten:
-		r.write(version, value)
+	case answerLost:
+		r.compareAndSwap(version, value)
 		return errLine
-	case late:
-		time.AfterFunc(10*wait, func() { r.write(version, value) })
+	case executedLate:
+		time.AfterFunc(10*wait, func() { r.compareAndSwap(version, value) })
 		return errLine
 	case hangs:
 		<-ctx.Done()
-		time.AfterFunc(wait, func() { r.write(version, value) })
+		time.AfterFunc(wait, func() { r.compareAndSwap(version, value) })
 		return ctx.Err()
 	}
-	done := r.write(version, value)
+	done := r.compareAndSwap(version, value)
 	time.Sleep(wait / 2)
 	if !done {
 		return errChanged
@@ -131,7 +135,7 @@ func (r *register) Swap(ctx context.Context, version string, value []byte) error
 	return nil
 }
 
-func (r *register) write(version string, value []byte) bool {
+func (r *register) compareAndSwap(version string, value []byte) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if version != strconv.Itoa(r.mu.writes) {
@@ -139,11 +143,11 @@ func (r *register) write(version string, value []byte) bool {
 	}
 	r.mu.value = value
 	r.mu.writes++
-	go r.told("register: %s", value) // who notes it may be waiting for this
+	go r.logf("register: %s", value) // in a goroutine, because the logger may be waiting for r.mu
 	return true
 }
 
-// holders are the nodes that have everything.
+// holders returns the nodes that the register names as having every acknowledged write.
 func (r *register) holders() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -152,16 +156,17 @@ func (r *register) holders() []string {
 	return n.Holders
 }
 
-// spare waits until the disk of node i, which is down, is not needed any more: the other node takes writes alone. What the register has does
-// not show that, for it may be what a witness left that the cell has no more.
-func (r *run) spare(i int) {
+// awaitDiskUnneeded waits until the disk of node i, which is down, is not needed any more, because
+// the other node takes writes alone. The register's value does not prove that, because it may be
+// left from a witness that the cell has removed.
+func (r *run) awaitDiskUnneeded(i int) {
 	alone := func() bool {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		_, err := r.cell.Node(1-i).Set(ctx, "/alone", nil)
 		return err == nil
 	}
-	for r.register != nil && !until(20*time.Second, alone) {
+	for r.register != nil && !waitUntil(20*time.Second, alone) {
 		r.count("disk needed")
 		r.cell.Restart(i)
 		time.Sleep(10 * time.Second)
@@ -169,16 +174,17 @@ func (r *run) spare(i int) {
 	}
 }
 
-// level waits until either node may be lost.
-func (r *run) level() {
+// awaitPairRedundant waits until either node of a pair may fail.
+func (r *run) awaitPairRedundant() {
 	if r.register == nil {
 		return
 	}
-	r.register.mend()
-	time.Sleep(10 * time.Second) // until then a call that hangs may keep its node from asking again
-	// The register alone does not tell: its value may be that of a witness which was removed while the cell had three nodes.
+	r.register.clearFaults()
+	time.Sleep(10 * time.Second) // a call that hangs may keep its node from asking again for so long
+	// The register alone does not tell: its value may be that of a witness which was removed while
+	// the cell had three nodes.
 	votes := func(i int) bool { return r.cell.Node(i).Status().Witness.Votes }
-	if list := r.register.holders; !until(time.Minute, func() bool { return votes(0) && votes(1) && len(list()) == 2 }) {
+	if list := r.register.holders; !waitUntil(time.Minute, func() bool { return votes(0) && votes(1) && len(list()) == 2 }) {
 		r.fail("all faults are over, and the witness has no vote, or only %v has everything", list())
 	}
 }

@@ -8,17 +8,17 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// gust is a fault that passes and destroys nothing. blow returns when ctx has ended, and the fault
-// with it.
-type gust struct {
-	kind Kind
-	blow func(ctx context.Context, f *fleet, rng *rand.Rand, target *process)
+// transientFault is a background fault that passes and destroys nothing. inject returns when ctx
+// has ended and the fault is over.
+type transientFault struct {
+	kind   Kind
+	inject func(ctx context.Context, f *fleet, rng *rand.Rand, target *process)
 }
 
 // badRegister is the fault of a witness's store that is slow, and loses requests and answers.
 const badRegister Kind = "bad register"
 
-var gusts = []gust{
+var transientFaults = []transientFault{
 	{Isolate, func(ctx context.Context, f *fleet, _ *rand.Rand, target *process) {
 		f.net.Partition([]string{target.link.replica.host})
 		<-ctx.Done()
@@ -50,8 +50,8 @@ var gusts = []gust{
 		target.hooks.Gate.Open()
 	}},
 	{KillNode, func(ctx context.Context, f *fleet, _ *rand.Rand, target *process) {
-		if f.mix.diskless() {
-			return // it would destroy the member
+		if f.config.diskless() {
+			return // a kill would destroy a member without a disk
 		}
 		select {
 		case target.crash <- struct{}{}:
@@ -63,28 +63,28 @@ var gusts = []gust{
 		_ = target.node.TransferLeadership(ctx, "") // any outcome will do
 	}},
 	{badRegister, func(ctx context.Context, f *fleet, rng *rand.Rand, _ *process) {
-		f.register.spoil(upTo(rng, 500*time.Millisecond), 30)
+		f.register.setFaults(upTo(rng, 500*time.Millisecond), 30)
 		<-ctx.Done()
-		f.register.mend()
+		f.register.clearFaults()
 	}},
 }
 
-// startWeather lets one gust follow another, beside the operator's steps.
-func (f *fleet) startWeather() {
+// startFaults injects one transient fault after the other, beside the operator's steps.
+func (f *fleet) startFaults() {
 	rng := rand.New(rand.NewPCG(f.rng.Uint64(), 0))
-	f.weather = startTask(func(ctx context.Context) {
+	f.faults = startTask(func(ctx context.Context) {
 		for ; ctx.Err() == nil; pause(ctx, upTo(rng, 6*time.Second)) {
-			f.blowGust(ctx, rng)
+			f.injectRandomFault(ctx, rng)
 		}
 	})
 }
 
-func (f *fleet) blowGust(ctx context.Context, rng *rand.Rand) {
+func (f *fleet) injectRandomFault(ctx context.Context, rng *rand.Rand) {
 	all := f.processes()
 	if len(all) == 0 {
 		return
 	}
-	g, target, lasts := pick(rng, gusts...), pick(rng, all...), upTo(rng, 4*time.Second)
+	g, target, lasts := pick(rng, transientFaults...), pick(rng, all...), upTo(rng, 4*time.Second)
 	if oneIn(rng, 2) {
 		for _, p := range all {
 			if p.node.Status().Role == chubby.RoleLeader {
@@ -92,29 +92,29 @@ func (f *fleet) blowGust(ctx context.Context, rng *rand.Rand) {
 			}
 		}
 	}
-	f.note("weather: %s, at %s, for %v", g.kind, target.id, lasts.Round(time.Millisecond))
-	f.count(string(g.kind))
+	f.logf("fault: %s, at %s, for %v", g.kind, target.id, lasts.Round(time.Millisecond))
+	f.countEvent(string(g.kind))
 	ctx, cancel := context.WithTimeout(ctx, lasts)
 	defer cancel()
-	g.blow(ctx, f, rng, target)
+	g.inject(ctx, f, rng, target)
 }
 
-// stopWeather ends the present gust, and starts no other.
-func (f *fleet) stopWeather() {
-	if f.weather == nil {
+// stopFaults ends the present transient fault, and starts no other.
+func (f *fleet) stopFaults() {
+	if f.faults == nil {
 		return
 	}
-	f.weather.stop()
-	f.weather = nil
+	f.faults.stop()
+	f.faults = nil
 	f.lastLoss = time.Now()
-	f.note("weather: calm")
+	f.logf("faults are over")
 }
 
-// holdWeather is stopWeather until resume is called.
-func (f *fleet) holdWeather() (resume func()) {
-	if f.weather == nil {
+// pauseFaults stops the background faults until resume is called.
+func (f *fleet) pauseFaults() (resume func()) {
+	if f.faults == nil {
 		return func() {}
 	}
-	f.stopWeather()
-	return f.startWeather
+	f.stopFaults()
+	return f.startFaults
 }
