@@ -19,7 +19,7 @@ import (
 	"time"
 )
 
-// api speaks to the API server. Only the fields that are used here are decoded.
+// api is a client of the API server. It decodes only the fields that this program uses.
 type api struct {
 	base, token string
 	client      *http.Client
@@ -34,17 +34,17 @@ const (
 	defaultObjects = core + "/namespaces/default"
 )
 
-// refused is an answer of the API server that is no success.
-type refused struct {
+// statusError is an answer of the API server with a status of 300 or more.
+type statusError struct {
 	status int
 	text   string
 }
 
-func (r *refused) Error() string { return fmt.Sprintf("%d: %s", r.status, r.text) }
+func (r *statusError) Error() string { return fmt.Sprintf("%d: %s", r.status, r.text) }
 
-// is tells whether the API server has answered with this status.
-func is(err error, status int) bool {
-	var r *refused
+// hasStatus reports whether err is an answer of the API server with this HTTP status.
+func hasStatus(err error, status int) bool {
+	var r *statusError
 	return errors.As(err, &r) && r.status == status
 }
 
@@ -61,12 +61,14 @@ func newAPI(base, token, cert string) (*api, error) {
 	return &api{base, token, &http.Client{Transport: transport, Timeout: 30 * time.Second}}, nil
 }
 
-// do sends in, which is bytes or becomes JSON, and decodes the answer into out if that is not nil.
+// do sends one request, whose body is in: bytes, or a value to encode as JSON. It decodes the
+// answer into out, if out is not nil.
 func (a *api) do(ctx context.Context, method, path, contentType string, in, out any) error {
 	body, ok := in.([]byte)
 	if !ok && in != nil {
 		var err error
-		if body, err = json.Marshal(in); err != nil {
+		body, err = json.Marshal(in)
+		if err != nil {
 			return err
 		}
 	}
@@ -91,7 +93,7 @@ func (a *api) do(ctx context.Context, method, path, contentType string, in, out 
 		if json.Unmarshal(answer, &status) != nil || status.Message == "" {
 			status.Message = string(answer)
 		}
-		return fmt.Errorf("%s %s: %w", method, path, &refused{r.StatusCode, status.Message})
+		return fmt.Errorf("%s %s: %w", method, path, &statusError{r.StatusCode, status.Message})
 	}
 	if out == nil {
 		return nil
@@ -111,7 +113,7 @@ func (a *api) patch(ctx context.Context, path, contentType string, change any) e
 	return a.do(ctx, http.MethodPatch, path, contentType, change, nil)
 }
 
-// collections are where the API server has the kinds of objects that manifests may have.
+// collections has the API server's path for each kind of object that a manifest may have.
 var collections = map[string]string{
 	"Service":             defaultObjects + "/services/",
 	"Secret":              defaultObjects + "/secrets/",
@@ -125,8 +127,9 @@ var (
 	nameLine = regexp.MustCompile(`(?m)^metadata:\s*\{?\s*name: ([\w-]+)`)
 )
 
-// apply does what kubectl apply --server-side does with a manifest: a field that Kubernetes does not know is an error. It returns
-// the path of the StatefulSet or Deployment, which controls the pods.
+// apply does what kubectl apply --server-side does with a manifest: a field that Kubernetes does
+// not know is an error. It returns the path of the StatefulSet or Deployment, which controls the
+// pods.
 func (a *api) apply(ctx context.Context, manifest string) (controller string, err error) {
 	for object := range strings.SplitSeq(manifest, "\n---\n") {
 		kind, name := kindLine.FindStringSubmatch(object), nameLine.FindStringSubmatch(object)
@@ -147,7 +150,7 @@ func (a *api) apply(ctx context.Context, manifest string) (controller string, er
 	return controller, nil
 }
 
-// metadata is what all objects have.
+// metadata is the metadata of an object of Kubernetes.
 type metadata struct {
 	Name                       string
 	UID                        string
@@ -177,18 +180,18 @@ type podObject struct {
 	}
 }
 
-// identity is as whom a pod's program runs. Its volumes belong to FSGroup.
+// identity is the user and the groups of a pod's program. The pod's volumes belong to FSGroup.
 type identity struct{ RunAsUser, RunAsGroup, FSGroup uint32 }
 
-// ready tells whether the pod counts as available.
-func (p *podObject) ready() bool {
+// isReady reports whether the pod is ready and is not being deleted.
+func (p *podObject) isReady() bool {
 	return p.Metadata.DeletionTimestamp == nil && slices.ContainsFunc(p.Status.Conditions, func(c condition) bool {
 		return c.Type == "Ready" && c.Status == "True"
 	})
 }
 
-// restarts says how often the pod's program was restarted.
-func (p *podObject) restarts() (n int) {
+// restartCount returns how often the pod's program was restarted.
+func (p *podObject) restartCount() (n int) {
 	for _, s := range p.Status.ContainerStatuses {
 		n += s.RestartCount
 	}
@@ -218,7 +221,7 @@ type container struct {
 	Lifecycle                                   any
 }
 
-// probe has the defaults filled in by the API server.
+// probe is a container's probe, with the defaults that the API server has filled in.
 type probe struct {
 	HTTPGet *struct {
 		Path string

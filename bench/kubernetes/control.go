@@ -21,7 +21,7 @@ import (
 // servers are the programs of Kubernetes that run here, and etcd.
 var servers = []string{"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"}
 
-// findServers gives the path of each, in dir or else on PATH.
+// findServers returns the path of each program of servers, in dir or else on PATH.
 func findServers(dir string) (map[string]string, error) {
 	found := make(map[string]string)
 	for _, name := range servers {
@@ -34,14 +34,16 @@ func findServers(dir string) (map[string]string, error) {
 			return nil, fmt.Errorf(`%w: put the programs of Kubernetes and etcd on PATH, or name their directory with -bin.
 They are in conda-forge's packages kubernetes-server and etcd, and in the release archives of Kubernetes and etcd`, err)
 		}
-		if found[name], err = filepath.Abs(path); err != nil {
+		found[name], err = filepath.Abs(path)
+		if err != nil {
 			return nil, err
 		}
 	}
 	return found, nil
 }
 
-// startControl starts etcd, the API server, the controllers and the scheduler. They are killed when ctx ends, and wg waits for them.
+// startControl starts etcd, the API server, the controllers and the scheduler. They are killed when
+// ctx ends, and wg waits for them.
 func startControl(ctx context.Context, wg *sync.WaitGroup, bin map[string]string, dir string) (*api, error) {
 	const (
 		store  = "http://127.0.0.1:2379"
@@ -52,13 +54,21 @@ func startControl(ctx context.Context, wg *sync.WaitGroup, bin map[string]string
 	if err != nil {
 		return nil, err
 	}
-	cert := filepath.Join(dir, "certs", "apiserver.crt") // the API server makes it
-	keyFile, tokens, config := filepath.Join(dir, "accounts.key"), filepath.Join(dir, "tokens.csv"), filepath.Join(dir, "kubeconfig")
+	cert := filepath.Join(dir, "certs", "apiserver.crt") // the API server creates this file
+	keyFile := filepath.Join(dir, "accounts.key")
+	tokens := filepath.Join(dir, "tokens.csv")
+	config := filepath.Join(dir, "kubeconfig")
 	kubeconfig, err := json.Marshal(map[string]any{
 		"apiVersion": "v1", "kind": "Config", "current-context": "bench",
-		"clusters": []any{map[string]any{"name": "bench", "cluster": map[string]any{"server": server, "certificate-authority": cert}}},
-		"users":    []any{map[string]any{"name": "bench", "user": map[string]any{"token": token}}},
-		"contexts": []any{map[string]any{"name": "bench", "context": map[string]any{"cluster": "bench", "user": "bench"}}},
+		"clusters": []any{map[string]any{
+			"name":    "bench",
+			"cluster": map[string]any{"server": server, "certificate-authority": cert},
+		}},
+		"users": []any{map[string]any{"name": "bench", "user": map[string]any{"token": token}}},
+		"contexts": []any{map[string]any{
+			"name":    "bench",
+			"context": map[string]any{"cluster": "bench", "user": "bench"},
+		}},
 	})
 	if err != nil {
 		return nil, err
@@ -91,20 +101,32 @@ func startControl(ctx context.Context, wg *sync.WaitGroup, bin map[string]string
 		})
 		return nil
 	}
-	if err := start("etcd", "--data-dir", filepath.Join(dir, "etcd"), "--listen-client-urls", store, "--advertise-client-urls", store,
+	if err := start("etcd",
+		"--data-dir", filepath.Join(dir, "etcd"),
+		"--listen-client-urls", store,
+		"--advertise-client-urls", store,
 		"--listen-peer-urls", "http://127.0.0.1:2380"); err != nil {
 		return nil, err
 	}
-	if err := start("kube-apiserver", "--etcd-servers", store, "--cert-dir", filepath.Dir(cert), "--bind-address", "127.0.0.1",
-		"--advertise-address", bridgeAddr, "--service-cluster-ip-range", "10.96.0.0/16", "--token-auth-file", tokens,
-		"--authorization-mode", "RBAC", "--disable-admission-plugins", "ServiceAccount", "--service-account-issuer", server,
-		"--service-account-key-file", keyFile, "--service-account-signing-key-file", keyFile); err != nil {
+	if err := start("kube-apiserver",
+		"--etcd-servers", store,
+		"--cert-dir", filepath.Dir(cert),
+		"--bind-address", "127.0.0.1",
+		"--advertise-address", bridgeAddr,
+		"--service-cluster-ip-range", "10.96.0.0/16",
+		"--token-auth-file", tokens,
+		"--authorization-mode", "RBAC",
+		"--disable-admission-plugins", "ServiceAccount",
+		"--service-account-issuer", server,
+		"--service-account-key-file", keyFile,
+		"--service-account-signing-key-file", keyFile); err != nil {
 		return nil, err
 	}
 	var a *api
 	if err := await(ctx, "the API server", func() (err error) {
 		if a == nil {
-			if a, err = newAPI(server, token, cert); err != nil {
+			a, err = newAPI(server, token, cert)
+			if err != nil {
 				return err
 			}
 		}
@@ -112,18 +134,19 @@ func startControl(ctx context.Context, wg *sync.WaitGroup, bin map[string]string
 	}); err != nil {
 		return nil, err
 	}
-	if err := start("kube-controller-manager", "--kubeconfig", config, "--leader-elect=false", "--secure-port", "0"); err != nil {
+	err = start("kube-controller-manager", "--kubeconfig", config, "--leader-elect=false", "--secure-port", "0")
+	if err != nil {
 		return nil, err
 	}
 	return a, start("kube-scheduler", "--kubeconfig", config, "--leader-elect=false", "--secure-port", "0")
 }
 
-// patience is for one step of Kubernetes, on a machine that has other things to do.
-const patience = 3 * time.Minute
+// awaitTimeout bounds each wait for Kubernetes. It is long enough for a busy machine.
+const awaitTimeout = 3 * time.Minute
 
-// await repeats f until it returns nil.
+// await repeats f until it returns nil, for at most awaitTimeout.
 func await(ctx context.Context, what string, f func() error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, awaitTimeout)
 	defer cancel()
 	for {
 		err := f()

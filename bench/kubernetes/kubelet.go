@@ -22,20 +22,20 @@ import (
 	"time"
 )
 
-// kubelet is that of all nodes: it starts a process for each pod that the scheduler has given to one, probes it, reports it, and
-// ends it when the pod is deleted.
+// kubelet stands in for the kubelets of all nodes. It starts a process for each scheduled pod,
+// probes the process, reports its state, and ends it when the pod is deleted.
 type kubelet struct {
 	api     *api
 	dir     string
-	image   map[string]string // the files of /bin, by name
+	image   map[string]string // the files in each pod's /bin, from name to path on this machine
 	entry   string            // the image's entry point
 	periods *periods
 
 	wg sync.WaitGroup
 
-	mu     sync.Mutex
-	pods   map[string]*pod // by UID
-	places int
+	mu           sync.Mutex
+	pods         map[string]*pod // by UID
+	sandboxCount int
 }
 
 // addNode registers a machine, and keeps it ready.
@@ -46,8 +46,9 @@ func (k *kubelet) addNode(ctx context.Context, name string) error {
 		return []condition{{Type: "Ready", Status: "True", LastHeartbeatTime: now}}
 	}
 	if err := k.api.create(ctx, core+"/nodes", map[string]any{
-		"apiVersion": "v1", "kind": "Node", "metadata": map[string]any{"name": name, "labels": map[string]string{"kubernetes.io/hostname": name}},
-		"status": map[string]any{"capacity": room, "allocatable": room, "conditions": ready()},
+		"apiVersion": "v1", "kind": "Node",
+		"metadata": map[string]any{"name": name, "labels": map[string]string{"kubernetes.io/hostname": name}},
+		"status":   map[string]any{"capacity": room, "allocatable": room, "conditions": ready()},
 	}); err != nil {
 		return err
 	}
@@ -67,7 +68,7 @@ func (k *kubelet) addNode(ctx context.Context, name string) error {
 	return nil
 }
 
-// run looks after the pods until ctx ends, which kills them.
+// run starts and ends pods as the API server says. When ctx ends, it kills them all.
 func (k *kubelet) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		var list struct{ Items []podObject }
@@ -76,7 +77,7 @@ func (k *kubelet) run(ctx context.Context) {
 				fmt.Println("kubelet:", err)
 			}
 		} else {
-			k.sync(ctx, list.Items)
+			k.syncPods(ctx, list.Items)
 		}
 		select {
 		case <-time.After(100 * time.Millisecond):
@@ -86,7 +87,7 @@ func (k *kubelet) run(ctx context.Context) {
 	k.wg.Wait()
 }
 
-func (k *kubelet) sync(ctx context.Context, objects []podObject) {
+func (k *kubelet) syncPods(ctx context.Context, objects []podObject) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, o := range objects {
@@ -94,48 +95,49 @@ func (k *kubelet) sync(ctx context.Context, objects []podObject) {
 		if p == nil && o.Spec.NodeName != "" {
 			p = &pod{kubelet: k, object: o, deleted: make(chan struct{})}
 			k.pods[o.Metadata.UID] = p
-			n := k.places
-			k.places++
+			n := k.sandboxCount
+			k.sandboxCount++
 			k.wg.Go(func() { p.run(ctx, n) })
 		}
 		if p != nil && o.Metadata.DeletionTimestamp != nil {
-			p.delete.Do(func() {
-				p.grace = o.Metadata.DeletionGracePeriodSeconds
+			p.deleteOnce.Do(func() {
+				p.graceSeconds = o.Metadata.DeletionGracePeriodSeconds
 				close(p.deleted)
 			})
 		}
 	}
 }
 
-// find gives the pod with this UID, if its process has been started.
-func (k *kubelet) find(uid string) *pod {
+// findPod returns the pod with this UID, or nil if it has not been started.
+func (k *kubelet) findPod(uid string) *pod {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.pods[uid]
 }
 
-// pod is a process in a place of its own.
+// pod is a process in a sandbox of its own.
 type pod struct {
 	kubelet *kubelet
 	object  podObject
-	place   *place
+	sandbox *sandbox
 	env     []string
-	process atomic.Pointer[os.Process] // the newest
+	process atomic.Pointer[os.Process] // the process of the last start
 
-	delete  sync.Once
-	deleted chan struct{} // closed by kubelet.sync, which sets grace before
-	grace   int           // seconds
+	deleteOnce   sync.Once
+	deleted      chan struct{} // closed by kubelet.syncPods, after it has set graceSeconds
+	graceSeconds int           // the grace period of the deletion
 }
 
-// run is the pod's life. n is its number among all pods.
+// run runs the pod until it is deleted, and then removes it from the API server. n is its number
+// among all pods.
 func (p *pod) run(ctx context.Context, n int) {
 	name := p.object.Metadata.Name
-	err := p.prepare(ctx, n)
-	if p.place != nil {
-		defer p.place.close()
+	err := p.prepareSandbox(ctx, n)
+	if p.sandbox != nil {
+		defer p.sandbox.close()
 	}
 	if err == nil {
-		err = p.live(ctx)
+		err = p.supervise(ctx)
 	}
 	if err != nil && ctx.Err() == nil {
 		fmt.Printf("%s cannot start: %v\n", name, err)
@@ -145,26 +147,27 @@ func (p *pod) run(ctx context.Context, n int) {
 	case <-ctx.Done():
 		return
 	}
-	if err := p.kubelet.api.do(ctx, http.MethodDelete, defaultObjects+"/pods/"+name, jsonType,
-		map[string]any{"gracePeriodSeconds": 0, "preconditions": map[string]string{"uid": p.object.Metadata.UID}}, nil); err != nil && ctx.Err() == nil && !is(err, http.StatusNotFound) {
+	now := map[string]any{"gracePeriodSeconds": 0, "preconditions": map[string]string{"uid": p.object.Metadata.UID}}
+	err = p.kubelet.api.do(ctx, http.MethodDelete, defaultObjects+"/pods/"+name, jsonType, now, nil)
+	if err != nil && ctx.Err() == nil && !hasStatus(err, http.StatusNotFound) {
 		fmt.Println("kubelet:", err)
 	}
 }
 
-// live starts the program, and again whenever it has ended, until the pod is deleted.
-func (p *pod) live(ctx context.Context) error {
+// supervise starts the pod's program, and restarts it whenever it ends, until the pod is deleted.
+func (p *pod) supervise(ctx context.Context) error {
 	name, pause := p.object.Metadata.Name, 10*time.Second
 	for restarts := 0; ; restarts++ {
-		cmd, exited, err := p.start(restarts)
+		cmd, exited, err := p.startProcess(restarts)
 		if err != nil {
 			return err
 		}
 		probing, stop := context.WithCancel(ctx)
 		sick := make(chan string, 1)
 		var wg sync.WaitGroup
-		wg.Go(func() { p.look(probing, restarts, sick) })
+		wg.Go(func() { p.runProbes(probing, restarts, sick) })
 		var crash <-chan time.Time
-		if p.object.Metadata.Annotations[formName] == crashForm {
+		if p.object.Metadata.Annotations[revisionAnnotation] == crashRevision {
 			crash = time.After(crashAfter)
 		}
 		over := false
@@ -175,12 +178,12 @@ func (p *pod) live(ctx context.Context) error {
 			<-exited
 		case why := <-sick:
 			fmt.Printf("%s is restarted: %s\n", name, why)
-			p.end(ctx, cmd, exited, p.object.Spec.TerminationGracePeriodSeconds)
+			p.terminate(ctx, cmd, exited, p.object.Spec.TerminationGracePeriodSeconds)
 		case <-p.deleted:
 			over = true
-			p.end(ctx, cmd, exited, p.grace)
+			p.terminate(ctx, cmd, exited, p.graceSeconds)
 		case <-ctx.Done():
-			p.end(ctx, cmd, exited, 0)
+			p.terminate(ctx, cmd, exited, 0)
 		}
 		stop()
 		wg.Wait()
@@ -188,7 +191,7 @@ func (p *pod) live(ctx context.Context) error {
 			return nil
 		}
 		fmt.Printf("%s has ended: %v\n", name, cmd.ProcessState)
-		p.report(ctx, restarts, false, false)
+		p.reportStatus(ctx, restarts, false, false)
 		if restarts == 0 {
 			continue // the first restart comes at once
 		}
@@ -203,8 +206,8 @@ func (p *pod) live(ctx context.Context) error {
 	}
 }
 
-// end ends the program in good order, or kills it after the grace period or when ctx ends.
-func (p *pod) end(ctx context.Context, cmd *exec.Cmd, exited chan struct{}, seconds int) {
+// terminate sends SIGTERM to the program, and kills it after the grace period or when ctx ends.
+func (p *pod) terminate(ctx context.Context, cmd *exec.Cmd, exited chan struct{}, seconds int) {
 	_ = cmd.Process.Signal(syscall.SIGTERM)
 	select {
 	case <-exited:
@@ -219,8 +222,8 @@ func (p *pod) end(ctx context.Context, cmd *exec.Cmd, exited chan struct{}, seco
 	<-exited
 }
 
-// prepare makes the pod's place with its volumes and variables.
-func (p *pod) prepare(ctx context.Context, n int) (err error) {
+// prepareSandbox makes the pod's sandbox, with its volumes and variables.
+func (p *pod) prepareSandbox(ctx context.Context, n int) (err error) {
 	o, c, k := &p.object, &p.object.Spec.Containers[0], p.kubelet
 	if len(o.Spec.Containers) != 1 || c.Lifecycle != nil {
 		return errors.New("more than one container, or hooks: this program has no such pods")
@@ -229,29 +232,30 @@ func (p *pod) prepare(ctx context.Context, n int) (err error) {
 	if host == "" {
 		host = o.Metadata.Name
 	}
-	if p.place, err = newPlace(n, host, filepath.Join(k.dir, "pods", o.Metadata.UID), k.image); err != nil {
+	p.sandbox, err = newSandbox(n, host, filepath.Join(k.dir, "pods", o.Metadata.UID), k.image)
+	if err != nil {
 		return err
 	}
 	full := host
 	if o.Spec.Subdomain != "" {
 		full = host + "." + o.Spec.Subdomain + ".default." + domain + "\t" + host
 	}
-	if err := errors.Join(p.place.write("/etc/resolv.conf", resolvConf),
-		p.place.write("/etc/hosts", "127.0.0.1\tlocalhost\n"+p.place.addr+"\t"+full+"\n")); err != nil {
+	if err := errors.Join(p.sandbox.writeFile("/etc/resolv.conf", resolvConf),
+		p.sandbox.writeFile("/etc/hosts", "127.0.0.1\tlocalhost\n"+p.sandbox.addr+"\t"+full+"\n")); err != nil {
 		return err
 	}
 	for _, m := range c.VolumeMounts {
-		dir, err := p.volume(ctx, m.Name)
+		dir, err := p.prepareVolume(ctx, m.Name)
 		if err != nil {
 			return fmt.Errorf("volume %s: %w", m.Name, err)
 		}
-		if err := p.place.mount(dir, m.MountPath); err != nil {
+		if err := p.sandbox.mount(dir, m.MountPath); err != nil {
 			return err
 		}
 	}
 	known := make(map[string]string)
 	for _, v := range c.Env {
-		value := reference.ReplaceAllStringFunc(v.Value, func(ref string) string {
+		value := variableReference.ReplaceAllStringFunc(v.Value, func(ref string) string {
 			if value, ok := known[ref[2:len(ref)-1]]; ok {
 				return value
 			}
@@ -265,7 +269,7 @@ func (p *pod) prepare(ctx context.Context, n int) (err error) {
 			case "metadata.name":
 				value = o.Metadata.Name
 			case "status.podIP":
-				value = p.place.addr
+				value = p.sandbox.addr
 			default:
 				return fmt.Errorf("%s comes from %s, which this program does not know", v.Name, field)
 			}
@@ -276,20 +280,22 @@ func (p *pod) prepare(ctx context.Context, n int) (err error) {
 	return nil
 }
 
-// reference is one to a variable that stands earlier.
-var reference = regexp.MustCompile(`\$\((\w+)\)`)
+// variableReference matches $(NAME), which refers to an earlier variable of the container.
+var variableReference = regexp.MustCompile(`\$\((\w+)\)`)
 
-// volume gives the directory of a volume. It belongs to the pod's user, as with fsGroup.
-func (p *pod) volume(ctx context.Context, name string) (string, error) {
+// prepareVolume makes the directory of a volume, and returns it. The directory belongs to the pod's
+// fsGroup.
+func (p *pod) prepareVolume(ctx context.Context, name string) (string, error) {
 	group := int(p.object.Spec.SecurityContext.FSGroup)
 	for _, v := range p.object.Spec.Volumes {
-		dir := filepath.Join(p.place.root+".volumes", name)
+		dir := filepath.Join(p.sandbox.root+".volumes", name)
 		switch {
 		case v.Name != name:
 			continue
 		case v.PersistentVolumeClaim != nil:
 			var claim struct{ Spec struct{ VolumeName string } }
-			if err := p.kubelet.api.get(ctx, defaultObjects+"/persistentvolumeclaims/"+v.PersistentVolumeClaim.ClaimName, &claim); err != nil {
+			claimPath := defaultObjects + "/persistentvolumeclaims/" + v.PersistentVolumeClaim.ClaimName
+			if err := p.kubelet.api.get(ctx, claimPath, &claim); err != nil {
 				return "", err
 			}
 			var volume struct {
@@ -326,15 +332,17 @@ func (p *pod) volume(ctx context.Context, name string) (string, error) {
 	return "", errors.New("missing")
 }
 
-// start starts the pod's program. What it writes goes into a file, and what it says of its leadership to kubelet.periods.
-func (p *pod) start(restarts int) (cmd *exec.Cmd, exited chan struct{}, err error) {
+// startProcess starts the pod's program. Its standard error goes into a log file, and its reports
+// of leadership go to kubelet.periods.
+func (p *pod) startProcess(restarts int) (cmd *exec.Cmd, exited chan struct{}, err error) {
 	c, name := p.object.Spec.Containers[0], p.object.Metadata.Name
 	words := append([]string{p.kubelet.entry}, c.Args...)
 	if len(c.Command) > 0 {
 		words = append(append([]string{}, c.Command...), c.Args...)
 	}
-	cmd = p.command(words)
-	log, err := os.Create(filepath.Join(p.kubelet.dir, fmt.Sprintf("%s.%s.%d.log", name, p.object.Metadata.UID[:8], restarts)))
+	cmd = p.newCommand(words)
+	logName := fmt.Sprintf("%s.%s.%d.log", name, p.object.Metadata.UID[:8], restarts)
+	log, err := os.Create(filepath.Join(p.kubelet.dir, logName))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -343,7 +351,7 @@ func (p *pod) start(restarts int) (cmd *exec.Cmd, exited chan struct{}, err erro
 		return nil, nil, err
 	}
 	cmd.Stdout, cmd.Stderr = w, log
-	err = p.place.start(cmd, p.object.Spec.SecurityContext)
+	err = p.sandbox.startCommand(cmd, p.object.Spec.SecurityContext)
 	log.Close()
 	w.Close()
 	if err != nil {
@@ -355,71 +363,78 @@ func (p *pod) start(restarts int) (cmd *exec.Cmd, exited chan struct{}, err erro
 	p.kubelet.wg.Go(func() {
 		defer close(exited)
 		for lines := bufio.NewScanner(r); lines.Scan(); {
-			p.kubelet.periods.heard(name, lines.Text())
+			p.kubelet.periods.recordLine(name, lines.Text())
 		}
 		r.Close()
 		_ = cmd.Wait()
-		p.kubelet.periods.died(name)
+		p.kubelet.periods.recordExit(name)
 	})
 	return cmd, exited, nil
 }
 
-// command is a program of the image, with the variables of the pod.
-func (p *pod) command(words []string) *exec.Cmd {
-	return &exec.Cmd{Path: words[0], Args: words, Env: append([]string{"PATH=/bin", "HOSTNAME=" + p.object.Metadata.Name}, p.env...)}
+// newCommand returns a command that runs a program of the image with the pod's variables.
+func (p *pod) newCommand(words []string) *exec.Cmd {
+	return &exec.Cmd{
+		Path: words[0],
+		Args: words,
+		Env:  append([]string{"PATH=/bin", "HOSTNAME=" + p.object.Metadata.Name}, p.env...),
+	}
 }
 
-// exec is kubectl exec.
+// exec runs a program in the pod and returns its output, as kubectl exec does.
 func (p *pod) exec(words ...string) (string, error) {
-	cmd := p.command(words)
+	cmd := p.newCommand(words)
 	var out, complaint bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &complaint
-	err := p.place.start(cmd, p.object.Spec.SecurityContext)
+	err := p.sandbox.startCommand(cmd, p.object.Spec.SecurityContext)
 	if err == nil {
 		err = cmd.Wait()
 	}
 	if err != nil {
-		return "", fmt.Errorf("%s: %s: %w: %s", p.object.Metadata.Name, strings.Join(words, " "), err, strings.TrimSpace(complaint.String()))
+		return "", fmt.Errorf("%s: %s: %w: %s",
+			p.object.Metadata.Name, strings.Join(words, " "), err, strings.TrimSpace(complaint.String()))
 	}
 	return out.String(), nil
 }
 
-// look probes the program as the manifest says, and reports what it finds, until ctx ends. A reason to restart it goes to sick.
-func (p *pod) look(ctx context.Context, restarts int, sick chan<- string) {
+// runProbes probes the program as the manifest says, and reports the results, until ctx ends. If
+// the program must be restarted, it sends the reason to sick.
+func (p *pod) runProbes(ctx context.Context, restarts int, sick chan<- string) {
 	c := &p.object.Spec.Containers[0]
 	started, ready := c.StartupProbe == nil, false
-	p.report(ctx, restarts, started, started && c.ReadinessProbe == nil)
-	for successes, failures := range p.answers(ctx, c.StartupProbe) {
+	p.reportStatus(ctx, restarts, started, started && c.ReadinessProbe == nil)
+	for successes, failures := range p.probeResults(ctx, c.StartupProbe) {
 		if failures >= c.StartupProbe.FailureThreshold {
 			sick <- "its startup probe fails"
 			return
 		}
 		if successes >= c.StartupProbe.SuccessThreshold {
-			p.report(ctx, restarts, true, c.ReadinessProbe == nil)
+			p.reportStatus(ctx, restarts, true, c.ReadinessProbe == nil)
 			break
 		}
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() {
-		for _, failures := range p.answers(ctx, c.LivenessProbe) {
+		for _, failures := range p.probeResults(ctx, c.LivenessProbe) {
 			if failures >= c.LivenessProbe.FailureThreshold {
 				sick <- "its liveness probe fails"
 				return
 			}
 		}
 	})
-	for successes, failures := range p.answers(ctx, c.ReadinessProbe) {
+	for successes, failures := range p.probeResults(ctx, c.ReadinessProbe) {
 		now := successes >= c.ReadinessProbe.SuccessThreshold || ready && failures < c.ReadinessProbe.FailureThreshold
 		if now != ready {
 			ready = now
-			p.report(ctx, restarts, true, ready)
+			p.reportStatus(ctx, restarts, true, ready)
 		}
 	}
 }
 
-// answers asks a probe until ctx ends, and gives how often it has succeeded or failed in a row. Without a probe there are none.
-func (p *pod) answers(ctx context.Context, b *probe) iter.Seq2[int, int] {
+// probeResults runs a probe until ctx ends, and yields how often it has succeeded or failed in a
+// row. It yields nothing for a nil probe.
+func (p *pod) probeResults(ctx context.Context, b *probe) iter.Seq2[int, int] {
 	return func(yield func(successes, failures int) bool) {
 		if b == nil {
 			return
@@ -430,7 +445,7 @@ func (p *pod) answers(ctx context.Context, b *probe) iter.Seq2[int, int] {
 				port = fmt.Sprint(named.ContainerPort)
 			}
 		}
-		url := "http://" + p.place.addr + ":" + port + b.HTTPGet.Path
+		url := "http://" + p.sandbox.addr + ":" + port + b.HTTPGet.Path
 		wait := time.Duration(b.InitialDelaySeconds) * time.Second
 		for successes, failures := 0, 0; ; wait = time.Duration(b.PeriodSeconds) * time.Second {
 			select {
@@ -438,7 +453,7 @@ func (p *pod) answers(ctx context.Context, b *probe) iter.Seq2[int, int] {
 			case <-ctx.Done():
 				return
 			}
-			if err := get(ctx, url, time.Duration(b.TimeoutSeconds)*time.Second); ctx.Err() != nil {
+			if err := probeHTTP(ctx, url, time.Duration(b.TimeoutSeconds)*time.Second); ctx.Err() != nil {
 				return
 			} else if err == nil {
 				successes, failures = successes+1, 0
@@ -452,8 +467,8 @@ func (p *pod) answers(ctx context.Context, b *probe) iter.Seq2[int, int] {
 	}
 }
 
-// get asks for a page as a probe does.
-func get(ctx context.Context, url string, timeout time.Duration) error {
+// probeHTTP requests a page as a probe does.
+func probeHTTP(ctx context.Context, url string, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	q, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
@@ -472,27 +487,31 @@ func get(ctx context.Context, url string, timeout time.Duration) error {
 	return nil
 }
 
-// report tells the API server of the pod's state.
-func (p *pod) report(ctx context.Context, restarts int, started, ready bool) {
+// reportStatus sends the pod's state to the API server.
+func (p *pod) reportStatus(ctx context.Context, restarts int, started, ready bool) {
 	now := time.Now().UTC().Format(time.RFC3339)
 	yes := map[bool]string{true: "True", false: "False"}
 	c := p.object.Spec.Containers[0]
 	err := p.kubelet.api.patch(ctx, defaultObjects+"/pods/"+p.object.Metadata.Name+"/status", strategicType, map[string]any{
-		"metadata": map[string]string{"uid": p.object.Metadata.UID}, // of no other pod with this name
+		"metadata": map[string]string{"uid": p.object.Metadata.UID}, // so that no later pod with this name is changed
 		"status": map[string]any{
-			"phase": "Running", "podIP": p.place.addr, "podIPs": []any{map[string]string{"ip": p.place.addr}}, "startTime": now,
+			"phase":     "Running",
+			"podIP":     p.sandbox.addr,
+			"podIPs":    []any{map[string]string{"ip": p.sandbox.addr}},
+			"startTime": now,
 			"conditions": []condition{
 				{Type: "Initialized", Status: "True", LastTransitionTime: now},
 				{Type: "ContainersReady", Status: yes[ready], LastTransitionTime: now},
 				{Type: "Ready", Status: yes[ready], LastTransitionTime: now},
 			},
 			"containerStatuses": []any{map[string]any{
-				"name": c.Name, "image": c.Image, "imageID": "", "restartCount": restarts, "started": started, "ready": ready,
+				"name": c.Name, "image": c.Image, "imageID": "",
+				"restartCount": restarts, "started": started, "ready": ready,
 				"state": map[string]any{"running": map[string]string{"startedAt": now}},
 			}},
 		},
 	})
-	if err != nil && ctx.Err() == nil && !is(err, http.StatusNotFound) {
+	if err != nil && ctx.Err() == nil && !hasStatus(err, http.StatusNotFound) {
 		fmt.Println("kubelet:", err)
 	}
 }

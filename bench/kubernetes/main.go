@@ -1,11 +1,13 @@
 //go:build linux
 
-// Kubernetes runs the manifests of examples/kubernetes under the API server, the controllers and the scheduler of Kubernetes. Pods are
-// processes in networks of their own. It updates, drains and scales them, and watches who leads. See README.md.
+// Kubernetes runs the manifests of examples/kubernetes under the API server, the controllers and
+// the scheduler of Kubernetes. Pods are processes in networks of their own. It updates, drains and
+// scales them, and watches who leads. See README.md.
 //
 // Usage, as root, from the root of the repository:
 //
-//	go run ./bench/kubernetes [-bin directory] [-rounds 1] [-steps update,drain,...] [-clients] [-cache 0s] [-keep] [manifest ...]
+//	go run ./bench/kubernetes [-bin directory] [-rounds 1] [-steps update,drain,...]
+//		[-clients] [-cache 0s] [-keep] [manifest ...]
 package main
 
 import (
@@ -25,7 +27,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// insideName is this program in namespaces of its own.
+// insideName is the name under which this program runs in its own namespaces.
 const insideName = "inside"
 
 func main() {
@@ -34,13 +36,13 @@ func main() {
 	var err error
 	switch filepath.Base(os.Args[0]) {
 	case serviceName:
-		err = service(ctx)
+		err = runService(ctx)
 	case workerName:
-		err = worker(ctx)
+		err = runWorker(ctx)
 	case insideName:
-		err = inside(ctx)
+		err = runInside(ctx)
 	default:
-		err = outside(ctx)
+		err = runOutside(ctx)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "kubernetes:", err)
@@ -48,7 +50,7 @@ func main() {
 	}
 }
 
-// options are the flags.
+// options are the command line's flags and arguments.
 type options struct {
 	bin       string
 	rounds    int
@@ -59,16 +61,18 @@ type options struct {
 	manifests []string
 }
 
-func parse() (options, error) {
+func parseFlags() (options, error) {
 	var o options
-	flag.StringVar(&o.bin, "bin", "", "`directory` with etcd, kube-apiserver, kube-controller-manager and kube-scheduler; default: they are on PATH")
+	flag.StringVar(&o.bin, "bin", "",
+		"`directory` with etcd, kube-apiserver, kube-controller-manager and kube-scheduler; default: they are on PATH")
 	flag.IntVar(&o.rounds, "rounds", 1, "how often the steps are gone through with each manifest")
 	all := flag.String("steps", "update,drain,kill,crash,shrink,scale", "what is done to the pods, in this order")
 	flag.BoolVar(&o.clients, "clients", false, "the Deployment's pods run chubby serve, too, and clients lead")
 	flag.DurationVar(&o.cache, "cache", 0, "how long the DNS gives the same answer")
 	flag.BoolVar(&o.keep, "keep", false, "keep the logs of all programs also when nothing is wrong")
 	flag.Parse()
-	if o.manifests = flag.Args(); len(o.manifests) == 0 {
+	o.manifests = flag.Args()
+	if len(o.manifests) == 0 {
 		o.manifests = []string{"examples/kubernetes/chubby.yaml", "examples/kubernetes/deployment.yaml"}
 	}
 	o.steps = strings.Split(*all, ",")
@@ -80,10 +84,10 @@ func parse() (options, error) {
 	return o, nil
 }
 
-// outside builds what the pods run, and starts this program anew in namespaces of its own. All processes, networks and mounts that are
-// made there go with it, however it ends.
-func outside(ctx context.Context) error {
-	o, err := parse()
+// runOutside builds the pods' programs, and starts this program again in namespaces of its own. All
+// processes, networks and mounts in these namespaces end with that program, however it ends.
+func runOutside(ctx context.Context) error {
+	o, err := parseFlags()
 	if err != nil {
 		return err
 	}
@@ -108,7 +112,7 @@ func outside(ctx context.Context) error {
 			fmt.Println(err)
 		}
 	}()
-	if err := os.Chmod(dir, 0o755); err != nil { // the pods' users go through it
+	if err := os.Chmod(dir, 0o755); err != nil { // the pods' users must be able to enter the directory
 		return err
 	}
 	for name, pkg := range map[string]string{"chubby": "./cmd/chubby", insideName: "./bench/kubernetes"} {
@@ -122,7 +126,7 @@ func outside(ctx context.Context) error {
 	cmd := exec.CommandContext(ctx, filepath.Join(dir, insideName), os.Args[1:]...)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	runtime.LockOSThread() // the signal comes when the thread ends that started the process
+	runtime.LockOSThread() // Pdeathsig is sent when the thread that started the process ends
 	defer runtime.UnlockOSThread()
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWPID | syscall.CLONE_NEWNET | syscall.CLONE_NEWUTS,
@@ -133,9 +137,9 @@ func outside(ctx context.Context) error {
 	return err
 }
 
-// inside carries out the run.
-func inside(ctx context.Context) error {
-	o, err := parse()
+// runInside starts Kubernetes in the new namespaces, and tests the manifests.
+func runInside(ctx context.Context) error {
+	o, err := parseFlags()
 	if err != nil {
 		return err
 	}
@@ -161,16 +165,22 @@ func inside(ctx context.Context) error {
 	defer c.wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if c.api, err = startControl(ctx, &c.wg, bin, c.dir); err != nil {
+	c.api, err = startControl(ctx, &c.wg, bin, c.dir)
+	if err != nil {
 		return err
 	}
-	c.kubelet = &kubelet{api: c.api, dir: c.dir, periods: &c.periods, pods: make(map[string]*pod),
-		image: map[string]string{"chubby": filepath.Join(c.dir, "chubby"), serviceName: self, workerName: self}}
-	if err := c.prepare(ctx, o.cache); err != nil {
+	c.kubelet = &kubelet{
+		api:     c.api,
+		dir:     c.dir,
+		periods: &c.periods,
+		pods:    make(map[string]*pod),
+		image:   map[string]string{"chubby": filepath.Join(c.dir, "chubby"), serviceName: self, workerName: self},
+	}
+	if err := c.prepareCluster(ctx, o.cache); err != nil {
 		return err
 	}
 	for _, manifest := range o.manifests {
-		if err := c.try(ctx, manifest, o); err != nil {
+		if err := c.testManifest(ctx, manifest, o); err != nil {
 			return fmt.Errorf("%s: %w", manifest, err)
 		}
 	}

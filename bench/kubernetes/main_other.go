@@ -1,6 +1,7 @@
 //go:build !linux
 
-// Kubernetes runs the manifests of examples/kubernetes under the servers of Kubernetes. See README.md.
+// Kubernetes runs the manifests of examples/kubernetes under the servers of Kubernetes. See
+// README.md.
 package main
 
 import (

@@ -17,7 +17,7 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// now is the time that all processes of this machine share.
+// now returns the time of a monotonic clock that all processes of this machine share.
 func now() time.Duration {
 	var t unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &t); err != nil {
@@ -26,11 +26,17 @@ func now() time.Duration {
 	return time.Duration(t.Nano())
 }
 
-// leaderPath is the election of the pods.
+// leaderPath is the path of the election in which the pods take part.
 const leaderPath = "/bench/leader"
 
-// campaign leads whenever it can until ctx ends, and prints when its function begins and ends.
-func campaign(ctx context.Context, run func(context.Context, string, []byte, func(context.Context, *chubby.Leadership) error, ...chubby.LockOption) error) error {
+// runLeaderFunc is the method RunLeader of a Node or a Client.
+type runLeaderFunc func(
+	context.Context, string, []byte, func(context.Context, *chubby.Leadership) error, ...chubby.LockOption,
+) error
+
+// campaign takes part in the election until ctx ends, and prints when each leadership begins and
+// ends.
+func campaign(ctx context.Context, run runLeaderFunc) error {
 	err := run(ctx, leaderPath, nil, func(ctx context.Context, l *chubby.Leadership) error {
 		fmt.Fprintln(os.Stdout, "leads", int64(now()), l.Sequencer())
 		<-ctx.Done()
@@ -43,20 +49,20 @@ func campaign(ctx context.Context, run func(context.Context, string, []byte, fun
 	return err
 }
 
-// period is a time in which a pod's function for leaders ran.
+// period is a time in which a pod led the service.
 type period struct {
 	pod      string
-	from, to time.Duration // to is 0 while it runs
+	from, to time.Duration // to is 0 while the pod leads
 }
 
-// periods are all that there were.
+// periods records all times in which pods have led.
 type periods struct {
 	mu   sync.Mutex
 	list []period
 }
 
-// heard takes a line that a pod has printed.
-func (r *periods) heard(pod, line string) {
+// recordLine records the beginning or end of a leadership, if a pod's line of output reports one.
+func (r *periods) recordLine(pod, line string) {
 	var at time.Duration
 	word, rest, _ := strings.Cut(line, " ")
 	if _, err := fmt.Sscan(rest, &at); err != nil {
@@ -68,14 +74,14 @@ func (r *periods) heard(pod, line string) {
 		defer r.mu.Unlock()
 		r.list = append(r.list, period{pod: pod, from: at})
 	case "ends":
-		r.end(pod, at)
+		r.endPeriod(pod, at)
 	}
 }
 
-// died means that the pod's process is over, in whatever way.
-func (r *periods) died(pod string) { r.end(pod, now()) }
+// recordExit ends the leadership of a pod whose process has ended.
+func (r *periods) recordExit(pod string) { r.endPeriod(pod, now()) }
 
-func (r *periods) end(pod string, at time.Duration) {
+func (r *periods) endPeriod(pod string, at time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i := range r.list {
@@ -85,7 +91,7 @@ func (r *periods) end(pod string, at time.Duration) {
 	}
 }
 
-// leader says who leads now, if it is one.
+// leader returns the pod that leads now, or an error unless exactly one does.
 func (r *periods) leader() (string, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -101,8 +107,9 @@ func (r *periods) leader() (string, error) {
 	return who[0], nil
 }
 
-// since judges the time from then to now: how many led, and the longest time in which nobody did. Two at once are an error.
-func (r *periods) since(then time.Duration) (leaders int, longest time.Duration, err error) {
+// summarizeSince returns how many leaders there were since then, and the longest time without one.
+// Two leaders at once are an error.
+func (r *periods) summarizeSince(then time.Duration) (leaders int, longest time.Duration, err error) {
 	r.mu.Lock()
 	list := slices.Clone(r.list)
 	r.mu.Unlock()

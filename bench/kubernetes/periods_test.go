@@ -15,21 +15,21 @@ func TestPeriods(t *testing.T) {
 		return fmt.Sprint(word, " ", int64(then+time.Duration(second)*time.Second))
 	}
 	var r periods
-	r.heard("a", line("leads", -5))
-	r.heard("b", line("leads", 13))
-	r.heard("a", line("ends", 10))
+	r.recordLine("a", line("leads", -5))
+	r.recordLine("b", line("leads", 13))
+	r.recordLine("a", line("ends", 10))
 	if who, err := r.leader(); who != "b" {
 		t.Errorf("%q leads, %v", who, err)
 	}
-	if leaders, longest, err := r.since(then); leaders != 2 || longest != 3*time.Second || err != nil {
+	if leaders, longest, err := r.summarizeSince(then); leaders != 2 || longest != 3*time.Second || err != nil {
 		t.Errorf("%d led, %v without a leader, %v", leaders, longest, err)
 	}
-	r.heard("c", line("leads", 20))
+	r.recordLine("c", line("leads", 20))
 	if who, err := r.leader(); err == nil {
 		t.Errorf("only %q leads, but two do", who)
 	}
-	r.heard("b", line("ends", 21))
-	if _, _, err := r.since(then); err == nil {
+	r.recordLine("b", line("ends", 21))
+	if _, _, err := r.summarizeSince(then); err == nil {
 		t.Error("two led for a second, and nobody says so")
 	}
 }

@@ -15,34 +15,35 @@ import (
 // The steps in this file are for the Deployment, whose cell depends on which pods have votes.
 
 const (
-	crashForm  = "crash"         // the kubelet kills the processes of such pods
-	crashAfter = 5 * time.Second // after each start
+	crashRevision = "crash"         // the revision of pods whose processes the kubelet kills
+	crashAfter    = 5 * time.Second // how long each process of such a pod runs
 
 	// handOverMax is the longest time without a leader in these steps. It is shorter than a lease.
 	handOverMax = 5 * time.Second
 )
 
-// setForm changes the template of the pods. An earlier form brings the earlier ReplicaSet back, as
-// kubectl rollout undo does.
-func (c *cluster) setForm(ctx context.Context, form string) error {
-	annotations := map[string]any{formName: nil}
-	if form != "" {
-		annotations[formName] = form
+// setRevision changes an annotation in the template of the pods. An earlier revision brings the
+// earlier ReplicaSet back, as kubectl rollout undo does.
+func (c *cluster) setRevision(ctx context.Context, revision string) error {
+	annotations := map[string]any{revisionAnnotation: nil}
+	if revision != "" {
+		annotations[revisionAnnotation] = revision
 	}
 	template := map[string]any{"metadata": map[string]any{"annotations": annotations}}
 	return c.api.patch(ctx, c.controller, mergeType, map[string]any{"spec": map[string]any{"template": template}})
 }
 
-// rollOutCrash rolls out a version that crashes, and undoes that when a pod has been restarted twice.
+// rollOutCrash rolls out a version that crashes, and undoes that when a pod has been restarted
+// twice.
 func (c *cluster) rollOutCrash(ctx context.Context) error {
 	began := now()
-	if err := c.setForm(ctx, crashForm); err != nil {
+	if err := c.setRevision(ctx, crashRevision); err != nil {
 		return err
 	}
 	if err := await(ctx, "the crashes", func() error {
-		pods, err := c.pods(ctx)
+		pods, err := c.listPods(ctx)
 		if err == nil && !slices.ContainsFunc(pods, func(p podObject) bool {
-			return p.Metadata.Annotations[formName] == crashForm && p.restarts() >= 2
+			return p.Metadata.Annotations[revisionAnnotation] == crashRevision && p.restartCount() >= 2
 		}) {
 			return errors.New("no pod has been restarted twice")
 		}
@@ -50,13 +51,13 @@ func (c *cluster) rollOutCrash(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	if err := c.setForm(ctx, c.form); err != nil {
+	if err := c.setRevision(ctx, c.revision); err != nil {
 		return err
 	}
-	if err := c.settled(ctx, replicas); err != nil {
+	if err := c.awaitPods(ctx, replicas); err != nil {
 		return err
 	}
-	return c.wantLeaderSince(began)
+	return c.checkLeaderSince(began)
 }
 
 // shrink scales to 16 pods, then to 9 so that all seven voters end at once, and then back.
@@ -84,7 +85,7 @@ func (c *cluster) shrink(ctx context.Context) error {
 	if err := c.scale(ctx, 9); err != nil {
 		return err
 	}
-	pods, err := c.pods(ctx)
+	pods, err := c.listPods(ctx)
 	if err != nil {
 		return err
 	}
@@ -94,16 +95,16 @@ func (c *cluster) shrink(ctx context.Context) error {
 	if err := c.scale(ctx, replicas); err != nil {
 		return err
 	}
-	return c.wantLeaderSince(began)
+	return c.checkLeaderSince(began)
 }
 
-// voters gives the pods that have votes, by what the first pod knows.
+// voters returns the pods that have votes, as the first pod knows them.
 func (c *cluster) voters(ctx context.Context) (names []string, err error) {
-	pods, err := c.pods(ctx)
+	pods, err := c.listPods(ctx)
 	if err != nil {
 		return nil, err
 	}
-	text, err := c.kubelet.find(pods[0].Metadata.UID).exec("/bin/chubby", "members", "--json")
+	text, err := c.kubelet.findPod(pods[0].Metadata.UID).exec("/bin/chubby", "members", "--json")
 	if err != nil {
 		return nil, err
 	}
@@ -122,9 +123,9 @@ func (c *cluster) voters(ctx context.Context) (names []string, err error) {
 	return names, nil
 }
 
-// wantLeaderSince fails if nobody led for longer than a hand-over takes.
-func (c *cluster) wantLeaderSince(began time.Duration) error {
-	_, longest, err := c.periods.since(began)
+// checkLeaderSince fails if nobody led for longer than a hand-over takes.
+func (c *cluster) checkLeaderSince(began time.Duration) error {
+	_, longest, err := c.periods.summarizeSince(began)
 	if err == nil && longest > handOverMax {
 		return fmt.Errorf("nobody led for %.1f s", longest.Seconds())
 	}

@@ -26,27 +26,27 @@ type cluster struct {
 	kubelet *kubelet
 	periods periods
 	dir     string
-	wg      sync.WaitGroup // of all that ends with the run's context
+	wg      sync.WaitGroup // waits for all goroutines that end with the run's context
 
 	controller string // the path of the StatefulSet or Deployment
-	keeps      bool   // the pods have volumes
-	files      int    // that should be in the cell
-	form       string // of the pods, by their last update
+	hasVolumes bool   // the pods have volumes
+	files      int    // how many files the cell should have
+	revision   string // the annotation that the last update gave the pods
 }
 
 const (
-	replicas = 3 // in the manifests
-	machines = 4
-	office   = "office" // the machine of the workers, which is never drained
+	replicas      = 3 // the number of pods in both manifests
+	machines      = 4
+	workerMachine = "office" // the machine of the workers, which is never drained
 )
 
-// prepare makes machines, volumes and names.
-func (c *cluster) prepare(ctx context.Context, cache time.Duration) error {
+// prepareCluster creates the machines and volumes, and starts the DNS server and the kubelet.
+func (c *cluster) prepareCluster(ctx context.Context, cache time.Duration) error {
 	if err := await(ctx, "the namespace default", func() error { return c.api.get(ctx, defaultObjects, nil) }); err != nil {
 		return err
 	}
 	for i := range machines {
-		if err := c.kubelet.addNode(ctx, machine(i)); err != nil {
+		if err := c.kubelet.addNode(ctx, machineName(i)); err != nil {
 			return err
 		}
 		name := fmt.Sprintf("volume-%d", i)
@@ -60,32 +60,32 @@ func (c *cluster) prepare(ctx context.Context, cache time.Duration) error {
 			return err
 		}
 	}
-	if err := c.kubelet.addNode(ctx, office); err != nil {
+	if err := c.kubelet.addNode(ctx, workerMachine); err != nil {
 		return err
 	}
-	if err := c.cordon(ctx, office, true); err != nil {
+	if err := c.cordon(ctx, workerMachine, true); err != nil {
 		return err
 	}
 	conn, err := net.ListenPacket("udp", bridgeAddr+":53")
 	if err != nil {
 		return err
 	}
-	dns := &names{api: c.api, cache: cache, known: make(map[string]record)}
+	dns := &dnsServer{api: c.api, cache: cache, known: make(map[string]dnsRecord)}
 	dns.serve(ctx, &c.wg, conn)
 	c.wg.Go(func() { c.kubelet.run(ctx) })
 	return nil
 }
 
-func machine(i int) string { return fmt.Sprintf("machine-%d", i) }
+func machineName(i int) string { return fmt.Sprintf("machine-%d", i) }
 
 var secretLine = regexp.MustCompile(`secretName: ([\w-]+)`)
 
-// steps are what can be done to the pods.
+// steps maps the names of the flag -steps to the actions on the pods.
 var steps = map[string]func(*cluster, context.Context) error{
-	"update": (*cluster).update,
+	"update": (*cluster).replaceAllPods,
 	"drain":  (*cluster).drainTwo,
-	"kill":   (*cluster).kill,
-	"scale":  (*cluster).restart,
+	"kill":   (*cluster).killPod,
+	"scale":  (*cluster).scaleToZeroAndBack,
 	"crash":  (*cluster).rollOutCrash,
 	"shrink": (*cluster).shrink,
 }
@@ -93,8 +93,8 @@ var steps = map[string]func(*cluster, context.Context) error{
 // deploymentOnly are the steps that a StatefulSet skips.
 var deploymentOnly = []string{"crash", "shrink"}
 
-// try applies a manifest, and does to its pods what the options say.
-func (c *cluster) try(ctx context.Context, file string, o options) error {
+// testManifest applies a manifest, and runs the steps that the options name.
+func (c *cluster) testManifest(ctx context.Context, file string, o options) error {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return err
@@ -111,15 +111,17 @@ func (c *cluster) try(ctx context.Context, file string, o options) error {
 		return err
 	}
 	fmt.Println(file)
-	// Where the cell is a service, clients lead. Without volumes it is inside a service, which leads itself.
-	c.form, c.files, c.keeps = "", 0, strings.Contains(manifest, "\nkind: StatefulSet\n")
+	// With a StatefulSet the cell is a service of its own, and its clients lead. With a Deployment
+	// the cell is inside a service, whose pods lead.
+	c.revision, c.files, c.hasVolumes = "", 0, strings.Contains(manifest, "\nkind: StatefulSet\n")
 	c.kubelet.entry = "/bin/" + serviceName
-	clients := c.keeps || o.clients
+	clients := c.hasVolumes || o.clients
 	if clients {
 		c.kubelet.entry = "/bin/chubby"
 	}
-	if err := c.step(ctx, "start", func(c *cluster, ctx context.Context) (err error) {
-		if c.controller, err = c.api.apply(ctx, manifest); err != nil {
+	if err := c.runStep(ctx, "start", func(c *cluster, ctx context.Context) (err error) {
+		c.controller, err = c.api.apply(ctx, manifest)
+		if err != nil {
 			return err
 		}
 		if clients {
@@ -129,25 +131,25 @@ func (c *cluster) try(ctx context.Context, file string, o options) error {
 				}
 			}
 		}
-		return c.settled(ctx, replicas)
+		return c.awaitPods(ctx, replicas)
 	}); err != nil {
 		return err
 	}
 	for range o.rounds {
 		for _, name := range o.steps {
-			if c.keeps && slices.Contains(deploymentOnly, name) {
+			if c.hasVolumes && slices.Contains(deploymentOnly, name) {
 				continue
 			}
-			if err := c.step(ctx, name, steps[name]); err != nil {
+			if err := c.runStep(ctx, name, steps[name]); err != nil {
 				return err
 			}
 		}
 	}
-	return c.clear(ctx)
+	return c.deleteAllPods(ctx)
 }
 
-// step does something to the pods, and then judges the cell.
-func (c *cluster) step(ctx context.Context, what string, do func(*cluster, context.Context) error) error {
+// runStep does something to the pods, and then checks the leaders and the cell's contents.
+func (c *cluster) runStep(ctx context.Context, what string, do func(*cluster, context.Context) error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -160,22 +162,22 @@ func (c *cluster) step(ctx context.Context, what string, do func(*cluster, conte
 	if err := await(ctx, "a leader", func() (err error) { leader, err = c.periods.leader(); return err }); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
-	leaders, longest, err := c.periods.since(began)
+	leaders, longest, err := c.periods.summarizeSince(began)
 	fmt.Printf("  %-7s ready after %5.1f s; %d led, at last %s; longest time without a leader %.2f s\n",
 		what+":", ready.Seconds(), leaders, leader, longest.Seconds())
-	if err := errors.Join(err, c.write(ctx)); err != nil {
+	if err := errors.Join(err, c.checkAndAddFile(ctx)); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	return nil
 }
 
-// write finds all files that were written, and writes one more.
-func (c *cluster) write(ctx context.Context) error {
-	pods, err := c.pods(ctx)
+// checkAndAddFile checks that the cell has all files of earlier steps, and writes one more.
+func (c *cluster) checkAndAddFile(ctx context.Context) error {
+	pods, err := c.listPods(ctx)
 	if err != nil {
 		return err
 	}
-	p := c.kubelet.find(pods[0].Metadata.UID)
+	p := c.kubelet.findPod(pods[0].Metadata.UID)
 	list, err := p.exec("/bin/chubby", "ls", "/")
 	if err != nil {
 		return err
@@ -188,12 +190,13 @@ func (c *cluster) write(ctx context.Context) error {
 	return err
 }
 
-// addWorker starts a pod that is a client of the cell. In the manifests the Service has the same name as the secret.
+// addWorker starts a pod that is a client of the cell. In the manifests the Service has the same
+// name as the secret.
 func (c *cluster) addWorker(ctx context.Context, name, secret string) error {
 	return c.api.create(ctx, defaultObjects+"/pods", map[string]any{
 		"apiVersion": "v1", "kind": "Pod", "metadata": map[string]string{"name": name},
 		"spec": map[string]any{
-			"nodeName": office,
+			"nodeName": workerMachine,
 			"containers": []any{map[string]any{
 				"name": name, "image": "chubby", "command": []string{"/bin/" + workerName},
 				"env": []any{
@@ -208,8 +211,8 @@ func (c *cluster) addWorker(ctx context.Context, name, secret string) error {
 	})
 }
 
-// pods are those of the manifest. If one of them leads, it comes first.
-func (c *cluster) pods(ctx context.Context) ([]podObject, error) {
+// listPods returns the pods of the manifest. If one of them leads, it comes first.
+func (c *cluster) listPods(ctx context.Context) ([]podObject, error) {
 	var list struct{ Items []podObject }
 	if err := c.api.get(ctx, defaultObjects+"/pods?labelSelector=app", &list); err != nil {
 		return nil, err
@@ -227,17 +230,17 @@ func (c *cluster) pods(ctx context.Context) ([]podObject, error) {
 	return list.Items, nil
 }
 
-// settled waits until there are n pods, all in their newest form and ready, and no others. The controller's own summary may be older
-// than what was just done to a pod.
-func (c *cluster) settled(ctx context.Context, n int) error {
+// awaitPods waits until there are exactly n pods, all ready and of the newest revision. It reads
+// the pods, because the controller's own summary may be out of date.
+func (c *cluster) awaitPods(ctx context.Context, n int) error {
 	return await(ctx, "the pods", func() error {
-		pods, err := c.pods(ctx)
+		pods, err := c.listPods(ctx)
 		if err != nil {
 			return err
 		}
 		ready := 0
 		for _, p := range pods {
-			if p.ready() && p.Metadata.Annotations[formName] == c.form {
+			if p.isReady() && p.Metadata.Annotations[revisionAnnotation] == c.revision {
 				ready++
 			}
 		}
@@ -248,26 +251,26 @@ func (c *cluster) settled(ctx context.Context, n int) error {
 	})
 }
 
-// formName is the annotation of pods that an update changes.
-const formName = "bench/form"
+// revisionAnnotation is the annotation of the pods that an update changes.
+const revisionAnnotation = "bench/form"
 
-// update has all pods replaced, as kubectl rollout restart does.
-func (c *cluster) update(ctx context.Context) error {
-	c.form = strconv.FormatInt(int64(now()), 10)
-	if err := c.setForm(ctx, c.form); err != nil {
+// replaceAllPods has the controller replace all pods, as kubectl rollout restart does.
+func (c *cluster) replaceAllPods(ctx context.Context) error {
+	c.revision = strconv.FormatInt(int64(now()), 10)
+	if err := c.setRevision(ctx, c.revision); err != nil {
 		return err
 	}
-	return c.settled(ctx, replicas)
+	return c.awaitPods(ctx, replicas)
 }
 
-// kill kills the process of a pod, which is restarted where it is.
-func (c *cluster) kill(ctx context.Context) error {
-	pods, err := c.pods(ctx)
+// killPod kills the process of a pod, and waits until the kubelet has restarted it.
+func (c *cluster) killPod(ctx context.Context) error {
+	pods, err := c.listPods(ctx)
 	if err != nil {
 		return err
 	}
 	killed := pods[0]
-	if err := c.kubelet.find(killed.Metadata.UID).process.Load().Kill(); err != nil {
+	if err := c.kubelet.findPod(killed.Metadata.UID).process.Load().Kill(); err != nil {
 		return err
 	}
 	if err := await(ctx, "the restart of "+killed.Metadata.Name, func() error {
@@ -275,40 +278,43 @@ func (c *cluster) kill(ctx context.Context) error {
 		if err := c.api.get(ctx, defaultObjects+"/pods/"+killed.Metadata.Name, &p); err != nil {
 			return err
 		}
-		if p.restarts() == killed.restarts() {
+		if p.restartCount() == killed.restartCount() {
 			return errors.New("not restarted")
 		}
 		return nil
 	}); err != nil {
 		return err
 	}
-	return c.settled(ctx, replicas)
+	return c.awaitPods(ctx, replicas)
 }
 
 func (c *cluster) scale(ctx context.Context, n int) error {
-	if err := c.api.patch(ctx, c.controller+"/scale", mergeType, map[string]any{"spec": map[string]int{"replicas": n}}); err != nil {
+	change := map[string]any{"spec": map[string]int{"replicas": n}}
+	if err := c.api.patch(ctx, c.controller+"/scale", mergeType, change); err != nil {
 		return err
 	}
-	return c.settled(ctx, n)
+	return c.awaitPods(ctx, n)
 }
 
-func (c *cluster) restart(ctx context.Context) error {
+func (c *cluster) scaleToZeroAndBack(ctx context.Context) error {
 	if err := c.scale(ctx, 0); err != nil {
 		return err
 	}
-	if !c.keeps {
+	if !c.hasVolumes {
 		c.files = 0
 	}
 	return c.scale(ctx, replicas)
 }
 
 func (c *cluster) cordon(ctx context.Context, machine string, closed bool) error {
-	return c.api.patch(ctx, core+"/nodes/"+machine, mergeType, map[string]any{"spec": map[string]bool{"unschedulable": closed}})
+	change := map[string]any{"spec": map[string]bool{"unschedulable": closed}}
+	return c.api.patch(ctx, core+"/nodes/"+machine, mergeType, change)
 }
 
-// drainTwo drains two machines with a pod each at once, as kubectl drain does. The second must wait for the PodDisruptionBudget.
+// drainTwo drains two machines with a pod each at once, as kubectl drain does. The second must wait
+// for the PodDisruptionBudget.
 func (c *cluster) drainTwo(ctx context.Context) error {
-	pods, err := c.pods(ctx)
+	pods, err := c.listPods(ctx)
 	if err != nil {
 		return err
 	}
@@ -338,7 +344,7 @@ func (c *cluster) drainTwo(ctx context.Context) error {
 			"deleteOptions": map[string]any{"preconditions": map[string]string{"uid": p.Metadata.UID}},
 		})
 		switch {
-		case is(err, http.StatusTooManyRequests):
+		case hasStatus(err, http.StatusTooManyRequests):
 			refusals++
 			evicted = append(evicted, p)
 			select {
@@ -353,7 +359,7 @@ func (c *cluster) drainTwo(ctx context.Context) error {
 	if refusals == 0 {
 		return errors.New("the PodDisruptionBudget has let two pods go at once")
 	}
-	if err := c.settled(ctx, replicas); err != nil {
+	if err := c.awaitPods(ctx, replicas); err != nil {
 		return err
 	}
 	for _, node := range drained {
@@ -364,13 +370,15 @@ func (c *cluster) drainTwo(ctx context.Context) error {
 	return nil
 }
 
-// clear deletes the pods of a manifest, so that the next one has the machines for itself.
-func (c *cluster) clear(ctx context.Context) error {
+// deleteAllPods deletes the pods of a manifest, so that the next manifest has the machines for
+// itself.
+func (c *cluster) deleteAllPods(ctx context.Context) error {
 	if err := c.scale(ctx, 0); err != nil {
 		return err
 	}
 	for i := range 2 {
-		if err := c.api.do(ctx, http.MethodDelete, defaultObjects+"/pods/"+fmt.Sprintf("worker-%d", i), jsonType, nil, nil); err != nil && !is(err, http.StatusNotFound) {
+		err := c.api.do(ctx, http.MethodDelete, defaultObjects+"/pods/"+fmt.Sprintf("worker-%d", i), jsonType, nil, nil)
+		if err != nil && !hasStatus(err, http.StatusNotFound) {
 			return err
 		}
 	}

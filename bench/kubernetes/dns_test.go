@@ -18,7 +18,7 @@ func TestNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	now := time.Now()
-	n := &names{cache: time.Hour, known: map[string]record{
+	n := &dnsServer{cache: time.Hour, known: map[string]dnsRecord{
 		"orders.default.svc.cluster.local":  {addrs: []net.IP{net.IPv4(10, 77, 1, 2), net.IPv4(10, 77, 1, 3)}, exists: true, asked: now},
 		"missing.default.svc.cluster.local": {asked: now},
 	}}

@@ -11,32 +11,36 @@ import (
 	"time"
 )
 
-// A cluster's DNS, as far as it leads to the pods of headless Services, which it finds in the EndpointSlices of the API server.
+// This file is a DNS server for the pods of headless Services. It finds their addresses in the
+// EndpointSlices of the API server.
 
 const (
 	domain = "svc.cluster.local"
 	// resolvConf is what the kubelet gives to pods of the namespace default.
-	resolvConf = "nameserver " + bridgeAddr + "\nsearch default." + domain + " " + domain + " cluster.local\noptions ndots:5\n"
+	resolvConf = "nameserver " + bridgeAddr + "\n" +
+		"search default." + domain + " " + domain + " cluster.local\n" +
+		"options ndots:5\n"
 )
 
-// names is the server. What it has answered it may answer again for some time, as the caches of many clusters do.
-type names struct {
+// dnsServer answers the pods' DNS queries. It may repeat an answer for some time, as the caches of
+// many clusters do.
+type dnsServer struct {
 	api   *api
 	cache time.Duration
 
 	mu    sync.Mutex
-	known map[string]record
+	known map[string]dnsRecord
 }
 
-// record is what is known of a name.
-type record struct {
+// dnsRecord is the result of a lookup of one name.
+type dnsRecord struct {
 	addrs  []net.IP
 	exists bool
 	asked  time.Time
 }
 
-// serve answers what comes to conn until ctx ends.
-func (n *names) serve(ctx context.Context, wg *sync.WaitGroup, conn net.PacketConn) {
+// serve answers the queries that arrive on conn until ctx ends.
+func (n *dnsServer) serve(ctx context.Context, wg *sync.WaitGroup, conn net.PacketConn) {
 	wg.Go(func() {
 		<-ctx.Done()
 		conn.Close()
@@ -53,8 +57,8 @@ func (n *names) serve(ctx context.Context, wg *sync.WaitGroup, conn net.PacketCo
 				if end == 0 {
 					return
 				}
-				if r, err := n.lookup(ctx, name); err == nil { // else the resolver asks again
-					_, _ = conn.WriteTo(answer(question[:end], r), from)
+				if r, err := n.lookup(ctx, name); err == nil { // after an error the resolver asks again
+					_, _ = conn.WriteTo(buildAnswer(question[:end], r), from)
 				}
 			})
 		}
@@ -66,13 +70,16 @@ const (
 	typeA       = 1
 )
 
-// parseQuestion gives the name in a message with one question, and where that ends; 0 if it is none. See RFC 1035.
+// parseQuestion returns the name in a DNS message with one question, and the offset at which the
+// question ends. The offset is 0 if the message is malformed. See RFC 1035.
 func parseQuestion(message []byte) (name string, end int) {
 	var labels []string
 	for end = headerBytes; end < len(message); {
 		n := int(message[end])
-		if end++; n == 0 {
-			if end += 4; end > len(message) { // its type and class
+		end++
+		if n == 0 {
+			end += 4 // the question's type and class
+			if end > len(message) {
 				return "", 0
 			}
 			return strings.Join(labels, "."), end
@@ -86,36 +93,36 @@ func parseQuestion(message []byte) (name string, end int) {
 	return "", 0
 }
 
-// answer makes the answer to a question.
-func answer(question []byte, r record) []byte {
+// buildAnswer returns the DNS message that answers a question.
+func buildAnswer(question []byte, r dnsRecord) []byte {
 	const noSuchName = 3
 	addrs := r.addrs
 	if binary.BigEndian.Uint16(question[len(question)-4:]) != typeA {
 		addrs = nil
 	}
 	a := append([]byte(nil), question...)
-	a[2], a[3] = 0x84|question[2]&1, 0x80 // an answer with authority
+	a[2], a[3] = 0x84|question[2]&1, 0x80 // the flags of an authoritative answer
 	if !r.exists {
 		a[3] |= noSuchName
 	}
 	clear(a[4:headerBytes])
 	a[5], a[7] = 1, byte(len(addrs))
 	for _, addr := range addrs {
-		a = append(a, 0xc0, headerBytes, 0, typeA, 0, 1, 0, 0, 0, 0, 0, 4) // the name in the question; no TTL
+		a = append(a, 0xc0, headerBytes, 0, typeA, 0, 1, 0, 0, 0, 0, 0, 4) // a pointer to the question's name; TTL 0
 		a = append(a, addr.To4()...)
 	}
 	return a
 }
 
-// lookup finds service.default.svc.cluster.local, and pod.service.default.svc.cluster.local.
-func (n *names) lookup(ctx context.Context, name string) (record, error) {
+// lookup resolves service.default.svc.cluster.local and pod.service.default.svc.cluster.local.
+func (n *dnsServer) lookup(ctx context.Context, name string) (dnsRecord, error) {
 	n.mu.Lock()
 	r, ok := n.known[name]
 	n.mu.Unlock()
 	if ok && time.Since(r.asked) < n.cache {
 		return r, nil
 	}
-	r = record{asked: time.Now()}
+	r = dnsRecord{asked: time.Now()}
 	service, ok := strings.CutSuffix(name, ".default."+domain)
 	if !ok {
 		return r, nil
@@ -137,7 +144,9 @@ func (n *names) lookup(ctx context.Context, name string) (record, error) {
 			}
 		}
 	}
-	if err := n.api.get(ctx, "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices?labelSelector=kubernetes.io/service-name%3D"+service, &slices); err != nil {
+	const endpointSlices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
+	selector := "?labelSelector=kubernetes.io/service-name%3D" + service
+	if err := n.api.get(ctx, endpointSlices+selector, &slices); err != nil {
 		return r, err
 	}
 	for _, slice := range slices.Items {
