@@ -12,25 +12,26 @@ import (
 	"weak"
 )
 
-// Authority is a file with the certificates of those who sign for a cell. It is read anew for each handshake, so that an authority
-// can be replaced by another one while the cell runs.
+// Authority is a PEM file with the certificates of a cell's certificate authorities. The file is
+// read again for each handshake, so an operator can replace an authority while the cell runs.
 type Authority struct {
-	file     string
-	given    *x509.CertPool // what TLS gave away
-	last     atomic.Pointer[trusted]
-	troubled atomic.Bool // the file cannot be taken, and somebody was told
+	file          string
+	initialPool   *x509.CertPool           // a copy of the pool that TLS returned
+	last          atomic.Pointer[caBundle] // the last usable content of the file
+	errorReported atomic.Bool              // the file is unusable, and Now has returned that error once
 }
 
-type trusted struct {
-	text []byte // in PEM
+// caBundle is one version of an Authority's file, as text and parsed.
+type caBundle struct {
+	text []byte // the certificates in PEM
 	pool *x509.CertPool
 }
 
-// authorities are those whose pools are in use, by weak.Pointer[x509.CertPool]. A tls.Config has no place for them, and copies of it
-// keep the pool.
-var authorities sync.Map
+// authoritiesByPool maps a weak.Pointer[x509.CertPool] to the *Authority that the pool was read
+// from. A tls.Config has no field for an Authority, but every copy of it keeps the same pool.
+var authoritiesByPool sync.Map
 
-// newAuthority reads a file into a pool, by which AuthorityOf knows it.
+// newAuthority reads file into a pool, and registers the pool so that AuthorityOf finds the file.
 func newAuthority(file string, warn func(error)) (*x509.CertPool, error) {
 	text, err := readPEM(file)
 	if err != nil {
@@ -44,52 +45,60 @@ func newAuthority(file string, warn func(error)) (*x509.CertPool, error) {
 		warn(skipped)
 	}
 	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() {
-		return pool, nil // a pipe, as of a shell's <(command), gives its text once, and may have who asks again wait for ever
+		// A pipe, such as a shell's <(command), yields its text once. A second read may block for
+		// ever.
+		return pool, nil
 	}
-	a := &Authority{file: file, given: pool.Clone()} // a copy: the pool goes when its users do, and this with it
-	a.last.Store(&trusted{text, a.given})
+	// The Authority keeps only a copy of the pool. Otherwise the pool could never be collected, and
+	// the cleanup below would never run.
+	a := &Authority{file: file, initialPool: pool.Clone()}
+	a.last.Store(&caBundle{text, a.initialPool})
 	key := weak.Make(pool)
-	authorities.Store(key, a)
-	runtime.AddCleanup(pool, func(key weak.Pointer[x509.CertPool]) { authorities.Delete(key) }, key)
+	authoritiesByPool.Store(key, a)
+	runtime.AddCleanup(pool, func(key weak.Pointer[x509.CertPool]) { authoritiesByPool.Delete(key) }, key)
 	return pool, nil
 }
 
-// AuthorityOf gives the file that TLS read into pool. It is nil if pool is somebody else's, or has been added to: then it is what its
-// owner made of it and not the file.
+// AuthorityOf returns the file that TLS read into pool. It returns nil if pool did not come from
+// TLS, or if certificates were added to it since, because then the file no longer describes it.
 func AuthorityOf(pool *x509.CertPool) *Authority {
-	if a, ok := authorities.Load(weak.Make(pool)); ok && pool.Equal(a.(*Authority).given) {
+	if a, ok := authoritiesByPool.Load(weak.Make(pool)); ok && pool.Equal(a.(*Authority).initialPool) {
 		return a.(*Authority)
 	}
 	return nil
 }
 
-// Now gives the certificates that the file has now. While it cannot be read, or is not written to its end, those that it had last
-// stay, and the first who asks gets the reason too. The first who gets a new text also gets its ErrSkipped.
+// Now returns the certificates that the file contains now. If the file is unreadable or only partly
+// written, Now returns the last usable certificates, and the first such call also returns the
+// error. The first call that reads a new version of the file returns its ErrSkipped, if any.
 func (a *Authority) Now() (*x509.CertPool, error) {
 	last := a.last.Load()
 	text, err := readPEM(a.file)
 	pool := last.pool
 	if err == nil && !bytes.Equal(text, last.text) {
-		if pool = x509.NewCertPool(); !pool.AppendCertsFromPEM(text) || cutOff(text) {
+		pool = x509.NewCertPool()
+		if !pool.AppendCertsFromPEM(text) || isTruncated(text) {
 			err = fmt.Errorf("%s: it is empty, or ends in the middle of a certificate", a.file)
 		} else {
-			a.last.Store(&trusted{text, pool}) // whoever read it earlier and comes later is put right by the next
-			a.troubled.Store(false)
+			// A concurrent call may overwrite this bundle with an older one. The next call corrects
+			// that.
+			a.last.Store(&caBundle{text, pool})
+			a.errorReported.Store(false)
 			return pool, checkBundle(a.file, text)
 		}
 	}
 	if err == nil {
-		a.troubled.Store(false)
+		a.errorReported.Store(false)
 		return pool, nil
 	}
-	if a.troubled.Swap(true) {
+	if a.errorReported.Swap(true) {
 		err = nil
 	}
 	return last.pool, err
 }
 
-// cutOff reports whether the last block of text in PEM has no end.
-func cutOff(text []byte) bool {
+// isTruncated reports whether text has no PEM block, or its last block is incomplete.
+func isTruncated(text []byte) bool {
 	i := bytes.LastIndex(text, []byte("-----BEGIN"))
 	if i < 0 {
 		return true

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// While its file is written, or gone, an authority stays what it was last, and whoever asks is told once each time.
+// While its file is written, or gone, an authority stays what it was last, and whoever asks is told
+// once each time.
 func TestAuthorityReadAnew(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "ca.pem")
@@ -81,7 +82,7 @@ func TestAuthorityForgotten(t *testing.T) {
 		t.Fatal(err)
 	}
 	known := func() (n int) {
-		authorities.Range(func(_, a any) bool {
+		authoritiesByPool.Range(func(_, a any) bool {
 			if a.(*Authority).file == file {
 				n++
 			}

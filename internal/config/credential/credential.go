@@ -1,7 +1,8 @@
-// Package credential reads the credentials of nodes and clients from the files that an operator names: the cell's secret, or a certificate
-// with its key and its certificate authority.
+// Package credential reads the credentials of nodes and clients from the files that an operator
+// names: the cell's secret, or a certificate with its key and its certificate authority.
 //
-// All code reads these files through this package, so that all processes of a cell interpret them in the same way.
+// All code reads these files through this package, so that all processes of a cell interpret them
+// in the same way.
 package credential
 
 import (
@@ -22,103 +23,109 @@ import (
 )
 
 const (
-	secretMin = 32
-	fileMax   = 1 << 20
+	minSecretBytes = 32
+	maxFileBytes   = 1 << 20
 )
 
-// Secret reads a cell's secret. Line ends at the end of the file are no part of it, since editors and shells add them unasked.
+// Secret reads a cell's secret. It drops line ends at the end of the file, because editors and
+// shells add them.
 func Secret(file string) ([]byte, error) {
-	b, err := read(file)
+	b, err := readLimitedFile(file)
 	if err != nil {
 		return nil, err
 	}
 	b = bytes.TrimRight(b, "\r\n")
-	if len(b) < secretMin {
-		return nil, fmt.Errorf("%s: %d bytes are too few for a secret; make one with: chubby secret > %s", file, len(b), file)
+	if len(b) < minSecretBytes {
+		return nil, fmt.Errorf("%s: %d bytes are too few for a secret; make one with: chubby secret > %s",
+			file, len(b), file)
 	}
 	return b, nil
 }
 
-// NewSecret gives a secret that can be typed, sent and stored as text.
+// NewSecret returns a random secret that can be typed, sent and stored as text.
 func NewSecret() string {
 	b := make([]byte, 32)
 	rand.Read(b) // never fails
 	return hex.EncodeToString(b)
 }
 
-// Fingerprint tells two secrets apart and nothing else about them.
+// Fingerprint returns a short hash that tells two secrets apart without revealing them.
 func Fingerprint(secret []byte) string {
 	sum := sha256.Sum256(append([]byte("chubby fingerprint of a secret\n"), secret...))
 	return hex.EncodeToString(sum[:2]) + "-" + hex.EncodeToString(sum[2:4])
 }
 
-// TLS makes a configuration of files in PEM. What is renewed under the same name is taken from the next connection on, the authority
-// by those who look for it with AuthorityOf; if a certificate and its key do not fit each other then, the ones before stay.
+// TLS builds a configuration from PEM files. If a file is replaced, new connections use the new
+// content; for the certificate authority this needs a caller that uses AuthorityOf. While a new
+// certificate and its key do not match, the previous pair stays in use.
 //
-// Before it returns, TLS calls warn with ErrSkipped if a certificate in the files does not count.
+// Before it returns, TLS calls warn with ErrSkipped if a certificate in the files is unusable.
 func TLS(cert, key, ca string, warn func(error)) (*tls.Config, error) {
 	pool, err := newAuthority(ca, warn)
 	if err != nil {
 		return nil, err
 	}
-	p := &pair{cert: cert, key: key}
+	p := &keyPairFiles{certFile: cert, keyFile: key}
 	if _, err := p.load(); err != nil {
 		return nil, err
 	}
-	if skipped := p.last.Load().skipped; skipped != nil {
+	if skipped := p.last.Load().skippedErr; skipped != nil {
 		warn(skipped)
 	}
 	return &tls.Config{
-		RootCAs: pool, ClientCAs: pool,
+		RootCAs:              pool,
+		ClientCAs:            pool,
 		GetCertificate:       func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return p.load() },
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return p.load() },
 	}, nil
 }
 
-// pair is a certificate and its key on disk.
-type pair struct {
-	cert, key string
-	last      atomic.Pointer[loaded]
+// keyPairFiles names the files of a certificate and its key, and caches their parsed content.
+type keyPairFiles struct {
+	certFile, keyFile string
+	last              atomic.Pointer[loadedKeyPair]
 }
 
-type loaded struct {
-	changed [2]time.Time // of both files
-	cert    *tls.Certificate
-	skipped error // what checkBundle says about the chain
+type loadedKeyPair struct {
+	modTimes   [2]time.Time // modification times of the certificate file and the key file
+	cert       *tls.Certificate
+	skippedErr error // the result of checkBundle for the certificate chain
 }
 
-// load gives the certificate as the files have it now.
-func (p *pair) load() (*tls.Certificate, error) {
+// load returns the current certificate. It reads the files again if one of them has changed.
+func (p *keyPairFiles) load() (*tls.Certificate, error) {
 	last := p.last.Load()
-	var changed [2]time.Time
+	var modTimes [2]time.Time
 	var errs [2]error
-	for i, name := range []string{p.cert, p.key} {
+	for i, name := range []string{p.certFile, p.keyFile} {
 		info, err := os.Stat(name)
-		if errs[i] = err; err == nil {
-			changed[i] = info.ModTime()
+		errs[i] = err
+		if err == nil {
+			modTimes[i] = info.ModTime()
 		}
 	}
 	err := errors.Join(errs[:]...)
-	if last != nil && (err != nil || changed == last.changed) {
+	if last != nil && (err != nil || modTimes == last.modTimes) {
 		return last.cert, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	cert, certErr := readPEM(p.cert)
-	key, keyErr := readPEM(p.key)
+	cert, certErr := readPEM(p.certFile)
+	key, keyErr := readPEM(p.keyFile)
 	c, err := tls.X509KeyPair(cert, key)
-	switch err = cmp.Or(certErr, keyErr, err); {
+	err = cmp.Or(certErr, keyErr, err)
+	switch {
 	case err == nil:
-		p.last.Store(&loaded{changed, &c, checkBundle(p.cert, cert)})
+		p.last.Store(&loadedKeyPair{modTimes, &c, checkBundle(p.certFile, cert)})
 		return &c, nil
-	case last != nil: // one of the two is not written yet
+	case last != nil: // the certificate or the key is still being replaced
 		return last.cert, nil
 	}
-	return nil, fmt.Errorf("%s, %s: %w", p.cert, p.key, err)
+	return nil, fmt.Errorf("%s, %s: %w", p.certFile, p.keyFile, err)
 }
 
-func read(file string) ([]byte, error) {
+func readLimitedFile(file string) ([]byte, error) {
 	f, err := os.Open(file)
 	if err != nil {
 		if cause := environ.CheckLiteral(file); cause != nil {
@@ -127,9 +134,9 @@ func read(file string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, fileMax+1))
-	if err == nil && len(b) > fileMax {
-		err = fmt.Errorf("%s: more than %d bytes", file, fileMax)
+	b, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
+	if err == nil && len(b) > maxFileBytes {
+		err = fmt.Errorf("%s: more than %d bytes", file, maxFileBytes)
 	}
 	return b, err
 }

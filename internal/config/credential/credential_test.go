@@ -58,8 +58,8 @@ func certificate(t *testing.T, name string) (cert, key []byte) {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})
 }
 
-// Files in PEM mean the same however they were saved. A certificate that is overlooked, the first of two authorities say, is found out
-// when a node with the other one is refused.
+// Files in PEM mean the same however they were saved. A certificate that is overlooked, the first
+// of two authorities say, is found out when a node with the other one is refused.
 func TestTLSFilesAsSaved(t *testing.T) {
 	dir := t.TempDir()
 	cert, key := certificate(t, "n1")

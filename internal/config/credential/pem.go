@@ -9,24 +9,25 @@ import (
 	"strings"
 )
 
-// ErrSkipped means that one certificate of a file does not count, and the others do.
+// ErrSkipped means that one certificate of a file is unusable and ignored. The others are used.
 var ErrSkipped = errors.New("is left out")
 
-const beginMark = "-----BEGIN "
+const pemBeginPrefix = "-----BEGIN "
 
-// pemRepairs undoes what editors and cat do to PEM, which is ASCII. Package pem skips such a block
-// without an error. Each part of a joined file can have an encoding of its own, so the marks of
-// UTF-8 and UTF-16 go wherever they stand.
+// pemRepairs undoes what editors and cat do to PEM, which is ASCII. Package pem would skip a
+// damaged block without an error. Each part of a concatenated file can have its own encoding, so
+// byte-order marks and the zero bytes of UTF-16 are removed everywhere.
 var pemRepairs = strings.NewReplacer("\xef\xbb\xbf", "", "\xff\xfe", "", "\xfe\xff", "", "\x00", "", "\u00a0", " ")
 
-// readPEM reads a file in PEM, and returns it in the form that package pem takes.
+// readPEM reads a PEM file, and normalizes its encoding and white space for package pem.
 func readPEM(file string) ([]byte, error) {
-	raw, err := read(file)
+	raw, err := readLimitedFile(file)
 	if err != nil {
 		return nil, err
 	}
 	text := pemRepairs.Replace(string(raw))
-	text = strings.ReplaceAll(text, "-----"+beginMark, "-----\n"+beginMark) // a part had no last line end
+	// A file without a final line end may have been concatenated with the next file.
+	text = strings.ReplaceAll(text, "-----"+pemBeginPrefix, "-----\n"+pemBeginPrefix)
 	var clean []byte
 	for line := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == '\n' || r == '\r' }) {
 		clean = append(clean, strings.TrimSpace(line)...)
@@ -40,13 +41,13 @@ func readPEM(file string) ([]byte, error) {
 func checkBundle(file string, text []byte) error {
 	var errs []error
 	number := 0
-	for _, part := range bytes.Split(append([]byte("\n"), text...), []byte("\n"+beginMark))[1:] {
+	for _, part := range bytes.Split(append([]byte("\n"), text...), []byte("\n"+pemBeginPrefix))[1:] {
 		kind, _, _ := bytes.Cut(part, []byte("-----"))
 		if !bytes.HasSuffix(kind, []byte("CERTIFICATE")) {
-			continue // a key
+			continue // another kind of PEM block, such as a key
 		}
 		number++
-		if err := checkCertificate(append([]byte(beginMark), part...)); err != nil {
+		if err := checkCertificate(append([]byte(pemBeginPrefix), part...)); err != nil {
 			errs = append(errs, fmt.Errorf("%s: certificate %d %w: %v", file, number, ErrSkipped, err))
 		}
 	}

@@ -1,12 +1,14 @@
 // Package environ reads settings from environment variables.
 //
-// It accepts the forms that are usual with Kubernetes, systemd and shells: empty for "not set", lists over several lines, "5m" and "64MiB".
-// It refuses what it does not understand and names the variable, because a silently ignored setting is noticed only in an outage.
+// It accepts the forms that are usual with Kubernetes, systemd and shells: empty for "not set",
+// lists over several lines, "5m" and "64MiB". It refuses what it does not understand and names the
+// variable, because a silently ignored setting is noticed only in an outage.
 package environ
 
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -16,47 +18,53 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// Var is one setting.
+// Var is an environment variable that holds one setting.
 type Var struct {
-	Name string                  // with the prefix
-	Set  func(text string) error // takes the trimmed text, which is not empty; its error says what to write instead
+	Name string // the full name of the variable, with the prefix
 
-	// Literal lets a text with ${NAME} through to Set. The caller then judges it with CheckLiteral.
+	// Set parses the value, which is trimmed and not empty. Its error says what to write instead.
+	Set func(text string) error
+
+	// Literal passes a value that contains ${NAME} on to Set, instead of refusing it. The caller
+	// then checks the value with CheckLiteral.
 	Literal bool
 }
 
-// ErrUnknown means that a variable begins like a setting and is none.
+// ErrUnknown means that a variable has the prefix of the settings, but is not a setting.
 var ErrUnknown = errors.New("there is no such setting")
 
-// Read gives the variables of env, which is like os.Environ, to vars. Those whose names begin with prefix must be among vars or
-// others, or be made by Kubernetes, which gives each container the addresses of every Service in its namespace under such names.
-// The errors are joined, and each is ErrBadOptions and names its variable. Those of variables that are not known are ErrUnknown, too.
+// Read passes each variable in env, which has the form of os.Environ, to its Var. A variable whose
+// name begins with prefix must be in vars or others, or come from Kubernetes, which uses such names
+// to give each container the addresses of every Service in its namespace.
+//
+// Read joins the errors. Each wraps ErrBadOptions and names its variable. The error for an unknown
+// variable also wraps ErrUnknown.
 func Read(env []string, prefix string, vars []Var, others ...string) error {
 	var errs []error
-	bad := func(name string, why error) {
+	addError := func(name string, why error) {
 		errs = append(errs, fmt.Errorf("%w: %s: %w", fault.ErrBadOptions, name, why))
 	}
 	for _, line := range env {
 		name, text, _ := strings.Cut(line, "=")
-		if !strings.HasPrefix(name, prefix) || slices.Contains(others, name) || ofService.MatchString(name) {
+		if !strings.HasPrefix(name, prefix) || slices.Contains(others, name) || kubernetesServiceVar.MatchString(name) {
 			continue
 		}
 		text = strings.TrimSpace(text)
-		_, unfilled := Value(text)
+		_, unexpandedErr := Value(text)
 		i := slices.IndexFunc(vars, func(v Var) bool { return v.Name == name })
 		switch {
 		case i < 0:
 			why := ErrUnknown
-			if near := nearest(name, vars, others); near != "" {
+			if near := nearestVarName(name, vars, others); near != "" {
 				why = fmt.Errorf("%w; is it %s?", why, near)
 			}
-			bad(name, why)
+			addError(name, why)
 		case text == "":
-		case unfilled != nil && !vars[i].Literal:
-			bad(name, unfilled)
+		case unexpandedErr != nil && !vars[i].Literal:
+			addError(name, unexpandedErr)
 		default:
 			if err := vars[i].Set(text); err != nil {
-				bad(name, err)
+				addError(name, err)
 			}
 		}
 	}
@@ -64,14 +72,17 @@ func Read(env []string, prefix string, vars []Var, others ...string) error {
 }
 
 var (
-	// ofService matches NAME_SERVICE_HOST, NAME_SERVICE_PORT, NAME_SERVICE_PORT_HTTP, NAME_PORT, NAME_PORT_80_TCP, and _PROTO, _PORT
-	// and _ADDR of that. No setting ends like one.
-	ofService  = regexp.MustCompile(`_(SERVICE_HOST|SERVICE_PORT(_[A-Z0-9_]+)?|PORT(_[0-9]+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)$`)
-	unexpanded = regexp.MustCompile(`\$(\(\w+\)|\{\w+\})`)
+	// kubernetesServiceVar matches the variables that Kubernetes sets for a Service:
+	// NAME_SERVICE_HOST, NAME_SERVICE_PORT, NAME_SERVICE_PORT_HTTP, NAME_PORT and NAME_PORT_80_TCP,
+	// the last also with _PROTO, _PORT or _ADDR. No setting has such a suffix.
+	kubernetesServiceVar = regexp.MustCompile(
+		`_(SERVICE_HOST|SERVICE_PORT(_[A-Z0-9_]+)?|PORT(_[0-9]+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)$`)
+
+	unexpandedVarPattern = regexp.MustCompile(`\$(\(\w+\)|\{\w+\})`)
 )
 
-// nearest gives the name that was probably meant, or "".
-func nearest(name string, vars []Var, others []string) string {
+// nearestVarName returns the known variable that name is probably a misspelling of, or "".
+func nearestVarName(name string, vars []Var, others []string) string {
 	var known []string
 	for _, v := range vars {
 		known = append(known, v.Name)
@@ -79,13 +90,13 @@ func nearest(name string, vars []Var, others []string) string {
 	return Nearest(name, append(known, others...))
 }
 
-// Nearest gives the one of some names that somebody probably meant who typed another word, or "".
+// Nearest returns the one of names that is most similar to typed, or "" if none is similar.
 func Nearest(typed string, names []string) string {
 	best, least := "", min(3, (len(typed)+1)/2)
 	for _, name := range names {
-		d := distance(typed, name)
-		if letters(typed) == letters(name) {
-			d = 1 // in another order
+		d := editDistance(typed, name)
+		if sortLetters(typed) == sortLetters(name) {
+			d = 1 // swapped letters count as one edit
 		}
 		if d < least {
 			best, least = name, d
@@ -94,15 +105,15 @@ func Nearest(typed string, names []string) string {
 	return best
 }
 
-// letters gives those of a word in the order of the alphabet.
-func letters(word string) string {
+// sortLetters returns word with its bytes in ascending order.
+func sortLetters(word string) string {
 	b := []byte(word)
 	slices.Sort(b)
 	return string(b)
 }
 
-// distance counts the letters to put in, leave out or change to make b of a.
-func distance(a, b string) int {
+// editDistance returns how many bytes must be inserted, deleted or changed to turn a into b.
+func editDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j
@@ -122,26 +133,27 @@ func distance(a, b string) int {
 	return row[len(b)]
 }
 
-// Text takes the text as it is.
+// Text returns a Var.Set function that stores the value unchanged.
 func Text(to *string) func(string) error {
 	return func(s string) error { *to = s; return nil }
 }
 
-// Place takes the name of a file or an address, where quotes cannot be meant.
+// Place returns a Var.Set function for a file name or an address. It refuses a quoted value.
 func Place(to *string) func(string) error {
-	return func(s string) error { *to = s; return unquoted(s) }
+	return func(s string) error { *to = s; return checkUnquoted(s) }
 }
 
-// unquoted refuses a text between quotes. Shells and systemd take them away; with docker's they would name another place, and a
-// container would keep its data in itself.
-func unquoted(s string) error {
+// checkUnquoted refuses a value between quotes. Shells and systemd remove quotes, but docker's
+// --env-file keeps them. The value would then name another directory, and a container would store
+// its data outside its volume.
+func checkUnquoted(s string) error {
 	if n := len(s); n > 1 && s[0] == s[n-1] && (s[0] == '"' || s[0] == '\'') {
 		return fmt.Errorf("%s: leave the quotes out; docker's --env-file makes them part of the value", s)
 	}
 	return nil
 }
 
-// Bool takes true and false, and what people write for them.
+// Bool returns a Var.Set function for true and false, and for synonyms such as yes and off.
 func Bool(to *bool) func(string) error {
 	return func(s string) error {
 		switch strings.ToLower(s) {
@@ -156,7 +168,7 @@ func Bool(to *bool) func(string) error {
 	}
 }
 
-// Duration takes "5m", "1.5s" and "2d".
+// Duration returns a Var.Set function for durations such as "5m", "1.5s" and "2d".
 func Duration(to *time.Duration) func(string) error {
 	return func(s string) error {
 		d, err := ParseDuration(s)
@@ -168,7 +180,7 @@ func Duration(to *time.Duration) func(string) error {
 	}
 }
 
-// Number takes a whole number, which may be one of bytes: "64MiB" is 67108864.
+// Number returns a Var.Set function for an integer with an optional unit: "64MiB" is 67108864.
 func Number[T int | int64](to *T) func(string) error {
 	return func(s string) error {
 		digits, shift := s, 0
@@ -192,7 +204,8 @@ func Number[T int | int64](to *T) func(string) error {
 	}
 }
 
-// Count takes how many of something there are. Whoever writes 0 may mean that there are none, or that nobody knows.
+// Count returns a Var.Set function for a positive integer. It refuses 0, which could mean either
+// "none" or "unknown".
 func Count(to *int) func(string) error {
 	return func(s string) error {
 		n, err := strconv.Atoi(s)
@@ -204,32 +217,33 @@ func Count(to *int) func(string) error {
 	}
 }
 
-// List takes items with commas between them.
+// List returns a Var.Set function for a comma-separated list.
 func List(to *[]string) func(string) error {
 	return func(s string) error {
-		*to = items(s)
-		return unquoted(s)
+		*to = splitList(s)
+		return checkUnquoted(s)
 	}
 }
 
-func items(s string) []string {
+func splitList(s string) []string {
 	var list []string
 	for item := range strings.SplitSeq(s, ",") {
-		if item = strings.TrimSpace(item); item != "" {
+		item = strings.TrimSpace(item)
+		if item != "" {
 			list = append(list, item)
 		}
 	}
 	return list
 }
 
-// Addrs takes "web-0=10.0.0.1:8900,web-1=10.0.0.2:8900".
+// Addrs returns a Var.Set function for member addresses: "web-0=10.0.0.1:8900,web-1=10.0.0.2:8900".
 func Addrs(to *map[string]string) func(string) error {
 	return func(s string) error {
-		if err := unquoted(s); err != nil {
+		if err := checkUnquoted(s); err != nil {
 			return err
 		}
 		all := make(map[string]string)
-		for _, item := range items(s) {
+		for _, item := range splitList(s) {
 			id, addr, ok := strings.Cut(item, "=")
 			id, addr = strings.TrimSpace(id), strings.TrimSpace(addr)
 			switch _, twice := all[id]; {
@@ -245,16 +259,12 @@ func Addrs(to *map[string]string) func(string) error {
 	}
 }
 
-// Word takes one of the words, in any letter case.
+// Word returns a Var.Set function that accepts a key of words, in any letter case.
 func Word[T any](to *T, words map[string]T) func(string) error {
 	return func(s string) error {
 		v, ok := words[strings.ToLower(s)]
 		if !ok {
-			var known []string
-			for w := range words {
-				known = append(known, w)
-			}
-			slices.Sort(known)
+			known := slices.Sorted(maps.Keys(words))
 			return fmt.Errorf("%q: use one of %s", s, strings.Join(known, ", "))
 		}
 		*to = v

@@ -11,11 +11,11 @@ import (
 	"time"
 )
 
-// Value returns the text of a variable as all readers take it: without the blanks around it. It
-// refuses a text that still has ${NAME} or $(NAME) in it.
+// Value returns the value of a variable without the white space around it. It refuses a value that
+// still contains ${NAME} or $(NAME).
 func Value(raw string) (string, error) {
 	text := strings.TrimSpace(raw)
-	if unexpanded.MatchString(text) {
+	if unexpandedVarPattern.MatchString(text) {
 		return "", fmt.Errorf("%q still has a variable in it; Kubernetes fills in only those that stand "+
 			"earlier in the list, as $(NAME), and systemd none in its files", text)
 	}
@@ -23,58 +23,58 @@ func Value(raw string) (string, error) {
 }
 
 var (
-	comment      = regexp.MustCompile(`^#|\s[#;]`)
-	quotes       = regexp.MustCompile(`^["'“”„‘’]|["'“”‘’]$`)
-	bareVariable = regexp.MustCompile(`\$[A-Za-z_]\w*`)
-	home         = regexp.MustCompile(`^~|/~(/|$)`)
+	commentPattern = regexp.MustCompile(`^#|\s[#;]`)
+	quotesPattern  = regexp.MustCompile(`^["'“”„‘’]|["'“”‘’]$`)
+	bareVarPattern = regexp.MustCompile(`\$[A-Za-z_]\w*`)
+	homeDirPattern = regexp.MustCompile(`^~|/~(/|$)`)
 )
 
-// CheckLiteral returns an error if text looks as if it was written for a shell, and no shell has
-// read it. The files of systemd, docker and Kubernetes pass comments, quotes, $NAME and ~ on as
-// they are. Such a text is a legal name, so the caller decides what follows from the error.
+// CheckLiteral returns an error if text seems to be written for a shell, but no shell has expanded
+// it. The files of systemd, docker and Kubernetes pass comments, quotes, $NAME and ~ on unchanged.
+// Such a text is still a legal name, so the caller decides whether the error is fatal.
 func CheckLiteral(text string) error {
 	if _, err := Value(text); err != nil {
 		return err
 	}
 	switch {
-	case comment.MatchString(text):
+	case commentPattern.MatchString(text):
 		return fmt.Errorf("%q has a comment in it; put the comment on a line of its own", text)
-	case quotes.MatchString(text):
+	case quotesPattern.MatchString(text):
 		return fmt.Errorf("%s: leave the quotes out; docker's --env-file makes them part of the value", text)
-	case bareVariable.MatchString(text):
+	case bareVarPattern.MatchString(text):
 		return fmt.Errorf("%q still has the variable %s in it, which only a shell fills in; write its value",
-			text, bareVariable.FindString(text))
-	case home.MatchString(text):
+			text, bareVarPattern.FindString(text))
+	case homeDirPattern.MatchString(text):
 		return fmt.Errorf("%q has a ~, which only a shell replaces; write the whole path", text)
 	}
 	return nil
 }
 
 // NearMiss returns the one of names that typed is probably a misspelling of, or "". It is stricter
-// than Nearest, because it decides whether a variable is refused, and not only what a hint says.
+// than Nearest, because its result causes a variable to be refused, and is not only a hint.
 // Pass the names without their common prefix.
 func NearMiss(typed string, names []string) string {
 	typed = strings.ToUpper(typed)
 	for _, name := range names {
-		edits := distance(typed, name)
+		edits := editDistance(typed, name)
 		switch {
 		case strings.ReplaceAll(typed, "_", "") == strings.ReplaceAll(name, "_", ""):
 			return name
 		case len(name) < 3 || len(typed) < 3 || typed[0] != name[0]:
-			// One letter makes another word of a short name.
-		case edits == 1, letters(typed) == letters(name), edits == 2 && min(len(typed), len(name)) >= 5:
+			// In a short name, or at the start of a name, one different letter makes another word.
+		case edits == 1, sortLetters(typed) == sortLetters(name), edits == 2 && min(len(typed), len(name)) >= 5:
 			return name
 		}
 	}
 	return ""
 }
 
-var days = regexp.MustCompile(`^([+-]?)(\d+(?:\.\d+)?)d(\d.*)?$`)
+var daysPattern = regexp.MustCompile(`^([+-]?)(\d+(?:\.\d+)?)d(\d.*)?$`)
 
 // ParseDuration is time.ParseDuration with one more unit, which comes first: "30d" and "1d12h". A
 // day is 24 hours.
 func ParseDuration(text string) (time.Duration, error) {
-	parts := days.FindStringSubmatch(text)
+	parts := daysPattern.FindStringSubmatch(text)
 	if parts == nil {
 		return time.ParseDuration(text)
 	}
@@ -86,8 +86,8 @@ func ParseDuration(text string) (time.Duration, error) {
 	return time.ParseDuration(sign + strconv.FormatInt(int64(24*hours), 10) + "ns" + rest)
 }
 
-// CheckNewDir is CheckLiteral for a data directory. A directory that exists is meant as it is
-// written, so the cell in it opens, and mkdir makes any name usable.
+// CheckNewDir is CheckLiteral for a data directory. It accepts any directory that exists, so an
+// existing cell always opens, and an operator can use an odd name by creating the directory first.
 func CheckNewDir(dir string) error {
 	cause := CheckLiteral(dir)
 	if cause == nil {

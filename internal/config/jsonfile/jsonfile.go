@@ -1,8 +1,10 @@
-// Package jsonfile reads small, hand-written JSON configuration files into a struct. It accepts comments, trailing commas, UTF-8 or
-// UTF-16 with or without a byte-order mark, the line ends of any system, names in any letter case, and numbers in quotes.
+// Package jsonfile reads small, hand-written JSON configuration files into a struct. It accepts
+// comments, trailing commas, UTF-8 or UTF-16 with or without a byte-order mark, the line ends of
+// any system, names in any letter case, and numbers in quotes.
 //
-// The result is the same as for the strict JSON form of the file. An error says where the problem is: the line and column of a syntax
-// error, the lines of a name that occurs twice, or the name whose value has the wrong type. The package keeps no state between calls.
+// The result is the same as for the strict JSON form of the file. An error says where the problem
+// is: the line and column of a syntax error, the lines of a name that occurs twice, or the name
+// whose value has the wrong type. The package keeps no state between calls.
 package jsonfile
 
 import (
@@ -21,7 +23,7 @@ import (
 	"unicode/utf8"
 )
 
-// Max is how many bytes a file may have.
+// Max is the maximum size of a file in bytes.
 const Max = 64 << 10
 
 // Read parses a file into a struct, see Parse.
@@ -38,8 +40,9 @@ func Read(name string, into any) error {
 	return Parse(b, into)
 }
 
-// Parse fills the struct that into points to. Its fields have json tags with their names and nothing else. What the file does not
-// name stays as it is; what the struct does not have is an error. Errors tell all that is wrong, unless the syntax is.
+// Parse fills the struct that into points to. Each field must have a json tag with only its name.
+// Fields that the file does not name stay unchanged, and an unknown name is an error. Parse stops
+// at a syntax error; it reports all other errors together.
 func Parse(b []byte, into any) error {
 	if len(b) > Max {
 		return fmt.Errorf("more than %d bytes", Max)
@@ -51,9 +54,9 @@ func Parse(b []byte, into any) error {
 	if len(bytes.TrimSpace(text)) == 0 {
 		return errors.New("the file is empty")
 	}
-	plain, err := strict(text)
+	plain, err := toStrictJSON(text)
 	if err == nil {
-		err = syntax(plain)
+		err = checkSyntax(plain)
 	}
 	if err != nil {
 		if !valid {
@@ -61,17 +64,17 @@ func Parse(b []byte, into any) error {
 		}
 		return err
 	}
-	return fill(plain, reflect.ValueOf(into).Elem())
+	return fillStruct(plain, reflect.ValueOf(into).Elem())
 }
 
-// syntax says where text is no JSON.
-func syntax(text []byte) error {
+// checkSyntax returns an error with the line and column if text is not valid JSON.
+func checkSyntax(text []byte) error {
 	err := json.Unmarshal(text, new(json.RawMessage))
 	var at *json.SyntaxError
 	if !errors.As(err, &at) {
 		return err
 	}
-	// The offset is behind the byte at fault, which may be the first of several of a character.
+	// The error's offset points just past the bad byte, which may begin a multi-byte character.
 	i := max(0, int(at.Offset)-1)
 	if at.Offset >= int64(len(text)) && strings.Contains(err.Error(), "unexpected end") {
 		return errors.New("it ends in the middle: a bracket, brace or quote is not closed")
@@ -81,23 +84,24 @@ func syntax(text []byte) error {
 		_, rest, _ := strings.Cut(what, "' ")
 		what = fmt.Sprintf("invalid character %q %s", r, rest)
 	}
-	return fmt.Errorf("%s: %s", place(text, i), what)
+	return fmt.Errorf("%s: %s", formatPosition(text, i), what)
 }
 
-// place names a byte by its line and the character in it.
-func place(text []byte, i int) string {
+// formatPosition returns the line and column of the byte at offset i, for an error message.
+func formatPosition(text []byte, i int) string {
 	start := bytes.LastIndexByte(text[:i], '\n') + 1
-	return fmt.Sprintf("line %d, column %d", line(text, i), 1+utf8.RuneCount(text[start:i]))
+	return fmt.Sprintf("line %d, column %d", lineNumber(text, i), 1+utf8.RuneCount(text[start:i]))
 }
 
-func line(text []byte, i int) int { return 1 + bytes.Count(text[:i], []byte("\n")) }
+func lineNumber(text []byte, i int) int { return 1 + bytes.Count(text[:i], []byte("\n")) }
 
-// substitute takes the place of a byte that is no UTF-8: it may stand in a comment, whose words mean nothing here, and not in a
-// string, where another name would come of it.
-const substitute = 0x1a
+// invalidByteSubstitute is a control character that replaces each byte that is not valid UTF-8. It
+// is harmless in a comment. In a string it is a syntax error, so a damaged name is never accepted.
+const invalidByteSubstitute = 0x1a
 
-// Decode gives a file's text as UTF-8 without a byte-order mark, and reports whether all of it was text. Places in UTF-8 files stay
-// the same. A file that is not JSON must begin with ASCII too.
+// Decode converts a file's content to UTF-8 without a byte-order mark, and reports whether all of
+// it was valid text. Lines and columns of a UTF-8 file stay the same. The file need not be JSON,
+// but UTF-16 without a byte-order mark is recognized only if its first character is ASCII.
 func Decode(b []byte) (text []byte, valid bool) {
 	var order binary.ByteOrder
 	switch {
@@ -107,7 +111,7 @@ func Decode(b []byte) (text []byte, valid bool) {
 		order, b = binary.LittleEndian, b[2:]
 	case bytes.HasPrefix(b, []byte("\xfe\xff")):
 		order, b = binary.BigEndian, b[2:]
-	case len(b) > 1 && b[0] != 0 && b[1] == 0: // the first letter is ASCII, which tells the order without a mark
+	case len(b) > 1 && b[0] != 0 && b[1] == 0: // no byte-order mark: the ASCII first letter shows the order
 		order = binary.LittleEndian
 	case len(b) > 1 && b[0] == 0 && b[1] != 0:
 		order = binary.BigEndian
@@ -125,7 +129,7 @@ func Decode(b []byte) (text []byte, valid bool) {
 	for len(b) > 0 {
 		_, n := utf8.DecodeRune(b)
 		if n == 1 && b[0] >= utf8.RuneSelf {
-			text = append(text, substitute)
+			text = append(text, invalidByteSubstitute)
 		} else {
 			text = append(text, b[:n]...)
 		}
@@ -134,41 +138,45 @@ func Decode(b []byte) (text []byte, valid bool) {
 	return text, false
 }
 
-func fill(text []byte, into reflect.Value) error {
+// fillStruct sets the fields of the struct into from text, which must be valid JSON.
+func fillStruct(text []byte, into reflect.Value) error {
 	d := json.NewDecoder(bytes.NewReader(text))
 	if t, _ := d.Token(); t != json.Delim('{') {
-		return fmt.Errorf("%s where names in braces, { and }, belong", brief(text))
+		return fmt.Errorf("%s where names in braces, { and }, belong", abbreviateValue(text))
 	}
 	var errs []error
-	seen := make(map[string]int) // name to line
+	seen := make(map[string]int) // the line on which each name first occurs
 	for d.More() {
 		t, err := d.Token()
 		if err != nil {
 			return err
 		}
-		typed, at := t.(string), line(text, int(d.InputOffset()))
+		typed, at := t.(string), lineNumber(text, int(d.InputOffset()))
 		var value json.RawMessage
 		if err := d.Decode(&value); err != nil {
 			return err
 		}
-		name, field := find(into, typed)
+		name, field := findField(into, typed)
 		if !field.IsValid() {
-			errs = append(errs, fmt.Errorf("line %d: there is no %q; the names are %s", at, typed, strings.Join(Names(into.Interface()), ", ")))
+			known := strings.Join(Names(into.Interface()), ", ")
+			errs = append(errs, fmt.Errorf("line %d: there is no %q; the names are %s", at, typed, known))
 			continue
 		}
 		if first, ok := seen[name]; ok {
-			errs = append(errs, fmt.Errorf("line %d: %s is there already, in line %d; leave one of them", at, typed, first))
+			errs = append(errs, fmt.Errorf("line %d: %s is there already, in line %d; leave one of them",
+				at, typed, first))
 			continue
 		}
 		seen[name] = at
-		if json.Unmarshal(value, field.Addr().Interface()) != nil && !loose(value, field) {
-			errs = append(errs, fmt.Errorf("line %d: %s: %s where %s belongs", at, name, brief(value), wanted(field.Type())))
+		if json.Unmarshal(value, field.Addr().Interface()) != nil && !setFieldLeniently(value, field) {
+			errs = append(errs, fmt.Errorf("line %d: %s: %s where %s belongs",
+				at, name, abbreviateValue(value), describeType(field.Type())))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// Names gives the names that a file may have for a struct.
+// Names returns the JSON names of the fields of the struct config.
 func Names(config any) (names []string) {
 	t := reflect.TypeOf(config)
 	for i := range t.NumField() {
@@ -177,8 +185,8 @@ func Names(config any) (names []string) {
 	return names
 }
 
-// find gives the field that a name means, in whatever case it is typed.
-func find(s reflect.Value, typed string) (name string, field reflect.Value) {
+// findField returns the field of s whose JSON name is typed, in any letter case.
+func findField(s reflect.Value, typed string) (name string, field reflect.Value) {
 	for i, name := range Names(s.Interface()) {
 		if strings.EqualFold(name, strings.TrimSpace(typed)) {
 			return name, s.Field(i)
@@ -187,17 +195,20 @@ func find(s reflect.Value, typed string) (name string, field reflect.Value) {
 	return "", reflect.Value{}
 }
 
-// loose fills a field from a value of another type than the field's, if that can mean one thing only: a whole number that is written
-// as "13", 13.0 or 1e6, a truth as "true", a text as 13. "1.000" and "1,000" are a thousand to some and one to others.
-func loose(value []byte, field reflect.Value) bool {
+// setFieldLeniently sets a field from a JSON value of another type, if the value is unambiguous: an
+// integer written as "13", 13.0 or 1e6, a boolean as "true", or a string as 13. It refuses "1.000"
+// and "1,000", which mean one in some countries and a thousand in others.
+func setFieldLeniently(value []byte, field reflect.Value) bool {
 	var typed string
 	quoted := json.Unmarshal(value, &typed) == nil
-	switch typed = strings.TrimSpace(typed); field.Kind() {
+	typed = strings.TrimSpace(typed)
+	switch field.Kind() {
 	case reflect.Int, reflect.Int64:
 		n, err := strconv.ParseInt(typed, 10, 64)
 		if !quoted {
 			var f float64
-			if err = json.Unmarshal(value, &f); f != math.Trunc(f) || math.Abs(f) > 1<<53 { // above, it may be another number's neighbour
+			err = json.Unmarshal(value, &f)
+			if f != math.Trunc(f) || math.Abs(f) > 1<<53 { // a larger float64 may have been rounded
 				return false
 			}
 			n = int64(f)
@@ -207,7 +218,8 @@ func loose(value []byte, field reflect.Value) bool {
 		}
 		field.SetInt(n)
 	case reflect.Bool:
-		if typed = strings.ToLower(typed); typed != "true" && typed != "false" {
+		typed = strings.ToLower(typed)
+		if typed != "true" && typed != "false" {
 			return false
 		}
 		field.SetBool(typed == "true")
@@ -223,10 +235,10 @@ func loose(value []byte, field reflect.Value) bool {
 	return true
 }
 
-// brief gives the beginning of a value as it was typed.
-func brief(value []byte) string {
+// abbreviateValue returns the first 40 characters of a JSON value, for an error message.
+func abbreviateValue(value []byte) string {
 	var short bytes.Buffer
-	_ = json.Compact(&short, value) // it is JSON: that was looked at first
+	_ = json.Compact(&short, value) // cannot fail: checkSyntax has accepted the text
 	b := []rune(short.String())
 	if len(b) > 40 {
 		return string(b[:40]) + "..."
@@ -234,10 +246,10 @@ func brief(value []byte) string {
 	return string(b)
 }
 
-func wanted(t reflect.Type) string {
+func describeType(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.Slice:
-		return "a list of " + strings.TrimPrefix(wanted(t.Elem()), "a ") + "s"
+		return "a list of " + strings.TrimPrefix(describeType(t.Elem()), "a ") + "s"
 	case reflect.String:
 		return "a text"
 	case reflect.Bool:

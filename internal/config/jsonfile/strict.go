@@ -5,27 +5,27 @@ import (
 	"fmt"
 )
 
-// strict returns text with blanks for comments, and for commas that nothing follows in their list. All else stays in its place,
-// so that errors name the line and column of the file.
-func strict(text []byte) ([]byte, error) {
+// toStrictJSON returns text with spaces in place of comments and trailing commas. All other bytes
+// keep their offsets, so errors name the right line and column of the file.
+func toStrictJSON(text []byte) ([]byte, error) {
 	plain := bytes.Clone(text)
-	comma := -1 // the last byte that counts is this comma
+	comma := -1 // the offset of the last token if that token is a comma, else -1
 	for i := 0; i < len(plain); {
 		switch c := plain[i]; {
 		case c == '"':
 			comma = -1
-			i = quoted(plain, i)
+			i = skipString(plain, i)
 		case c == '/':
-			n, err := comment(plain[i:])
+			n, err := commentLength(plain[i:])
 			if err != nil {
-				return nil, fmt.Errorf("%s: %w", place(text, i), err)
+				return nil, fmt.Errorf("%s: %w", formatPosition(text, i), err)
 			}
-			blank(plain[i : i+n])
+			overwriteWithSpaces(plain[i : i+n])
 			i += max(n, 1)
 		case c == ' ', c == '\t', c == '\r', c == '\n':
 			i++
 		default:
-			if (c == ']' || c == '}') && comma >= 0 && !opens(plain[:comma]) {
+			if (c == ']' || c == '}') && comma >= 0 && !lacksValueBeforeComma(plain[:comma]) {
 				plain[comma] = ' '
 			}
 			comma = -1
@@ -38,8 +38,9 @@ func strict(text []byte) ([]byte, error) {
 	return plain, nil
 }
 
-// quoted returns where the string that begins at i is over, the end of the text if it never is.
-func quoted(text []byte, i int) int {
+// skipString returns the offset just after the JSON string that begins at offset i, or len(text) if
+// the string is not closed.
+func skipString(text []byte, i int) int {
 	for i++; i < len(text); i++ {
 		switch text[i] {
 		case '\\':
@@ -51,8 +52,8 @@ func quoted(text []byte, i int) int {
 	return len(text)
 }
 
-// comment returns the length of the comment at the beginning of text, 0 if it is a slash of something else.
-func comment(text []byte) (int, error) {
+// commentLength returns the length of the comment at the start of text, or 0 if there is none.
+func commentLength(text []byte) (int, error) {
 	switch {
 	case bytes.HasPrefix(text, []byte("//")):
 		if n := bytes.IndexAny(text, "\r\n"); n >= 0 {
@@ -70,7 +71,8 @@ func comment(text []byte) (int, error) {
 	}
 }
 
-func blank(b []byte) {
+// overwriteWithSpaces replaces every byte of b with a space, except line ends.
+func overwriteWithSpaces(b []byte) {
 	for i, c := range b {
 		if c != '\n' && c != '\r' {
 			b[i] = ' '
@@ -78,8 +80,9 @@ func blank(b []byte) {
 	}
 }
 
-// opens reports whether text ends with a bracket or comma: a comma behind that is a fault, not a habit.
-func opens(text []byte) bool {
+// lacksValueBeforeComma reports whether text, which a comma follows, does not end with a value.
+// Such a comma is a syntax error and not a trailing comma.
+func lacksValueBeforeComma(text []byte) bool {
 	text = bytes.TrimRight(text, " \t\r\n")
 	return len(text) == 0 || bytes.IndexByte([]byte("[{,:"), text[len(text)-1]) >= 0
 }
