@@ -11,36 +11,42 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// Bounds beyond which a figure is found to be bad. The rules for alerts have the same.
+// Thresholds at which a measurement becomes a finding. The alert rules use the same values.
 const (
-	electionsMany    = 3 // an hour
-	writeSlow        = 100 * time.Millisecond
-	writeHangs       = time.Second // one may be slow on any busy machine
-	diskLittle       = 512 << 20
-	certificateShort = 14 * 24 * time.Hour
-	clocksApart      = time.Minute
+	frequentElectionsPerHour = 3
+	slowWriteThreshold       = 100 * time.Millisecond // advice only: any busy machine has slow writes
+	hungWriteThreshold       = time.Second            // a disk write this slow makes the cell degraded
+	lowDiskBytes             = 512 << 20
+	certificateExpiryWarning = 14 * 24 * time.Hour
+	clockSkewThreshold       = time.Minute
 )
 
-func (s *survey) elections() []Finding {
+func (s *survey) findFrequentElections() []Finding {
 	most := 0
 	for _, n := range s.nodes {
 		most = max(most, n.LeaderChanges)
 	}
-	if most < electionsMany {
+	if most < frequentElectionsPerHour {
 		return nil
 	}
 	return []Finding{{
-		Kind: Elections, Advice: true, Text: "the cell leader changed " + number(most) + " times in the last hour",
-		Cure: "if nobody restarted nodes: raise HeartbeatTimeout on all of them, and see whether their CPU is limited",
+		Kind:   Elections,
+		Advice: true,
+		Text:   "the cell leader changed " + formatCount(most) + " times in the last hour",
+		Cure:   "if nobody restarted nodes: raise HeartbeatTimeout on all of them, and see whether their CPU is limited",
 	}}
 }
 
-func (s *survey) slowDisks() []Finding {
+func (s *survey) findSlowDisks() []Finding {
 	var all []Finding
 	for _, n := range s.nodes {
-		if n.SlowestWrite > writeSlow {
-			f := Finding{Kind: SlowDisk, Advice: n.SlowestWrite < writeHangs, Text: "a write to the disk of " + Plain(n.ID) + " took " + span(n.SlowestWrite)}
-			f.Cure = "move the directory of " + Plain(n.ID) + " to a faster disk, or away what else uses this one"
+		if n.SlowestWrite > slowWriteThreshold {
+			f := Finding{
+				Kind:   SlowDisk,
+				Advice: n.SlowestWrite < hungWriteThreshold,
+				Text:   "a write to the disk of " + Plain(n.ID) + " took " + formatDuration(n.SlowestWrite),
+				Cure:   "move the directory of " + Plain(n.ID) + " to a faster disk, or away what else uses this one",
+			}
 			if n.ID == s.leaderID && len(s.members) > 1 {
 				f.Cure += "; until then another may lead the cell"
 				f.Type = []string{s.view.Command + " transfer"}
@@ -51,12 +57,12 @@ func (s *survey) slowDisks() []Finding {
 	return all
 }
 
-// littleDisks tells of disks that are full, and then of those that are getting short. Among each,
-// the disk with the least room comes first.
-func (s *survey) littleDisks() []Finding {
+// findLowDiskSpace reports the disks that are full, and then those that are nearly full. In each
+// group the disk with the least free space comes first.
+func (s *survey) findLowDiskSpace() []Finding {
 	var full, short []*chubby.Status
 	for i := range s.nodes {
-		if n := &s.nodes[i]; lacksRoom(n) {
+		if n := &s.nodes[i]; isBelowMinFreeDisk(n) {
 			full = append(full, n)
 		} else {
 			short = append(short, n)
@@ -68,75 +74,91 @@ func (s *survey) littleDisks() []Finding {
 
 	var all []Finding
 	for _, n := range append(full, short...) {
-		if lacks := lacksRoom(n); lacks && n == s.leader {
-			continue // refusals has told of it
-		} else if n.Dir != "" && n.DiskFree >= 0 && (n.DiskFree < diskLittle || lacks) {
-			text := "the disk of " + Plain(n.ID) + " has " + size(n.DiskFree) + " left"
-			if lacks {
+		isFull := isBelowMinFreeDisk(n)
+		if isFull && n == s.leader {
+			continue // findRefusedCalls reports the cell leader's full disk
+		}
+		if n.Dir != "" && n.DiskFree >= 0 && (n.DiskFree < lowDiskBytes || isFull) {
+			text := "the disk of " + Plain(n.ID) + " has " + formatBytes(n.DiskFree) + " left"
+			if isFull {
 				text += ", less than Limits.MinFreeDisk: as cell leader it would refuse writes"
 			}
-			all = append(all, Finding{
-				Kind: LittleDisk, Text: text,
-				Cure: freeSpace(n),
-			})
+			all = append(all, Finding{Kind: LittleDisk, Text: text, Cure: cureLowDiskSpace(n)})
 		}
 	}
 	return all
 }
 
-func (s *survey) certificates() []Finding {
+func (s *survey) findExpiringCertificates() []Finding {
 	var all []Finding
 	for _, n := range s.nodes {
 		left := n.CertificateEnds.Sub(s.view.Now)
-		// One that lives for a day is renewed each day, and not missing then.
-		short := certificateShort
-		if lives := n.CertificateEnds.Sub(n.CertificateFrom); !n.CertificateFrom.IsZero() {
-			short = min(short, lives/4)
+		// A certificate that is valid for a day is renewed daily. So the warning comes no earlier
+		// than in the last quarter of a certificate's lifetime.
+		warnWithin := certificateExpiryWarning
+		if !n.CertificateFrom.IsZero() {
+			warnWithin = min(warnWithin, n.CertificateEnds.Sub(n.CertificateFrom)/4)
 		}
-		if n.CertificateEnds.IsZero() || left > short {
+		if n.CertificateEnds.IsZero() || left > warnWithin {
 			continue
 		}
-		f := Finding{Kind: Certificate, Text: "the certificate of " + Plain(n.ID) + " ends in " + span(left), Cure: "give " + Plain(n.ID) + " a new certificate"}
+		f := Finding{
+			Kind: Certificate,
+			Text: "the certificate of " + Plain(n.ID) + " ends in " + formatDuration(left),
+			Cure: "give " + Plain(n.ID) + " a new certificate",
+		}
 		if left <= 0 {
-			f.Text = "the certificate of " + Plain(n.ID) + " ended " + span(-left) + " ago"
+			f.Text = "the certificate of " + Plain(n.ID) + " ended " + formatDuration(-left) + " ago"
 		}
 		all = append(all, f)
 	}
 	return all
 }
 
-// clocks compares the times of day. Whoever is far from the middle one is wrong; the caller's own clock counts as well.
-func (s *survey) clocks() []Finding {
-	type clock struct {
-		of string
-		at time.Time
+// findClockSkew reports each clock that is far from the median of all clocks. The caller's own
+// clock is one of them.
+func (s *survey) findClockSkew() []Finding {
+	type clockReading struct {
+		machine string
+		now     time.Time
 	}
-	all := []clock{{"this machine", s.view.Now}}
+	all := []clockReading{{"this machine", s.view.Now}}
 	for _, n := range s.nodes {
 		if !n.Time.IsZero() && n.ID != s.view.Self {
-			all = append(all, clock{Plain(n.ID), n.Time})
+			all = append(all, clockReading{Plain(n.ID), n.Time})
 		}
 	}
-	slices.SortStableFunc(all, func(a, b clock) int { return a.at.Compare(b.at) })
-	middle := all[(len(all)-1)/2].at
+	slices.SortStableFunc(all, func(a, b clockReading) int { return a.now.Compare(b.now) })
+	median := all[(len(all)-1)/2].now
 	var found []Finding
 	for _, c := range all {
-		if d := c.at.Sub(middle); d.Abs() >= clocksApart {
-			text := "the clock of " + c.of + " is " + span(d.Abs()) + map[bool]string{true: " ahead", false: " behind"}[d > 0]
-			found = append(found, Finding{Kind: Clocks, Advice: true, Text: text, Cure: "set the clock of " + c.of + ": certificates, and the epochs of restored cells, go by it"})
+		skew := c.now.Sub(median)
+		if skew.Abs() < clockSkewThreshold {
+			continue
 		}
+		direction := " behind"
+		if skew > 0 {
+			direction = " ahead"
+		}
+		found = append(found, Finding{
+			Kind:   Clocks,
+			Advice: true,
+			Text:   "the clock of " + c.machine + " is " + formatDuration(skew.Abs()) + direction,
+			Cure:   "set the clock of " + c.machine + ": certificates, and the epochs of restored cells, go by it",
+		})
 	}
 	return found
 }
 
-// releases tells of nodes of several.
-func (s *survey) releases() []Finding {
-	return s.differ(Releases, "releases of chubby", "give all nodes the same release; the cell uses new features when the last one has it",
-		func(n chubby.Status) string { return n.Release })
+// findMixedReleases reports a cell whose nodes run different releases of chubby.
+func (s *survey) findMixedReleases() []Finding {
+	const cure = "give all nodes the same release; the cell uses new features when the last one has it"
+	release := func(n chubby.Status) string { return n.Release }
+	return s.findDifferingValues(Releases, "releases of chubby", cure, release)
 }
 
-// options tells of those that should be equal and are not.
-func (s *survey) options() []Finding {
+// findDifferingOptions reports options that should be equal on all nodes and are not.
+func (s *survey) findDifferingOptions() []Finding {
 	names := make(map[string]bool)
 	for _, n := range s.nodes {
 		for name := range n.Settings {
@@ -145,51 +167,56 @@ func (s *survey) options() []Finding {
 	}
 	var all []Finding
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		if name == "Witness" && s.witness().votes {
-			continue // pair tells whoever lacks it
+		if name == "Witness" && s.summarizeWitness().hasVote {
+			continue // findWitnessProblems reports the nodes that lack the option
 		}
 		what := Plain(name) + "s"
 		if strings.HasSuffix(name, "s") {
 			what = "settings of " + Plain(name)
 		}
-		all = append(all, s.differ(Releases, what, "give all nodes the same "+Plain(name), func(n chubby.Status) string { return n.Settings[name] })...)
+		setting := func(n chubby.Status) string { return n.Settings[name] }
+		all = append(all, s.findDifferingValues(Releases, what, "give all nodes the same "+Plain(name), setting)...)
 	}
 	return all
 }
 
-// differ finds nodes that do not have the same of something. Who does not tell it does not count.
-func (s *survey) differ(kind Kind, what, cure string, of func(chubby.Status) string) []Finding {
-	have := make(map[string][]string)
+// findDifferingValues returns a finding if valueOf differs between the nodes. It ignores nodes for
+// which valueOf returns "".
+func (s *survey) findDifferingValues(kind Kind, what, cure string, valueOf func(chubby.Status) string) []Finding {
+	idsByValue := make(map[string][]string)
 	for _, n := range s.nodes {
-		if v := of(n); v != "" {
-			have[v] = append(have[v], n.ID)
+		if v := valueOf(n); v != "" {
+			idsByValue[v] = append(idsByValue[v], n.ID)
 		}
 	}
-	if len(have) < 2 {
+	if len(idsByValue) < 2 {
 		return nil
 	}
-	values := slices.SortedFunc(maps.Keys(have), func(a, b string) int {
-		return cmp.Or(len(have[b])-len(have[a]), cmp.Compare(a, b))
+	values := slices.SortedFunc(maps.Keys(idsByValue), func(a, b string) int {
+		return cmp.Or(len(idsByValue[b])-len(idsByValue[a]), cmp.Compare(a, b))
 	})
 	text := what + " differ: "
 	for i, v := range values {
 		if i > 0 {
 			text += ", "
 		}
-		text += list(have[v]) + " " + verb(have[v], "has", "have") + " " + Plain(v)
+		ids := idsByValue[v]
+		text += joinNames(ids) + " " + singularOrPlural(ids, "has", "have") + " " + Plain(v)
 	}
 	return []Finding{{Kind: kind, Advice: true, Text: text, Cure: cure}}
 }
 
-// states tells of members whose state breaks a rule.
-func (s *survey) states() []Finding {
+// findCorruptStates reports members whose state failed Client.CheckMember.
+func (s *survey) findCorruptStates() []Finding {
 	var all []Finding
 	for _, id := range slices.Sorted(maps.Keys(s.view.Checks)) {
 		if err := s.view.Checks[id]; errors.Is(err, chubby.ErrCorrupt) {
 			all = append(all, Finding{
-				Kind: OtherState, Text: "the state of " + Plain(id) + " is wrong: " + Plain(err.Error()),
-				Cure: "look at its machine: memory that fails once fails again. Then stop it, start it with an empty directory, and type",
-				Type: []string{s.view.command("replace", id)},
+				Kind: OtherState,
+				Text: "the state of " + Plain(id) + " is wrong: " + Plain(err.Error()),
+				Cure: "look at its machine: memory that fails once fails again. " +
+					"Then stop it, start it with an empty directory, and type",
+				Type: []string{s.view.commandLine("replace", id)},
 			})
 		}
 	}

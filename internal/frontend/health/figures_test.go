@@ -17,7 +17,7 @@ func TestNextNamesTheFullDisk(t *testing.T) {
 	if next := Judge(f.answers, f.view).Next; !strings.Contains(next, "disk of web-1") {
 		t.Errorf("no disk is full: %q, want the shortest, of web-1", next)
 	}
-	f.status(2).Refused = []chubby.Refusal{{Limit: minFreeDisk, Has: 300 << 20, Most: 1 << 30}}
+	f.status(2).Refused = []chubby.Refusal{{Limit: limitMinFreeDisk, Has: 300 << 20, Most: 1 << 30}}
 	if next := Judge(f.answers, f.view).Next; !strings.Contains(next, "disk of web-2") {
 		t.Errorf("%q, want the full disk of web-2", next)
 	}

@@ -1,10 +1,12 @@
-// Package health judges a cell by the answers of its members: how healthy it is, what is wrong, and which command fixes that.
+// Package health judges a cell by the answers of its members: how healthy it is, what is wrong, and
+// which command fixes that.
 //
-// The package is pure. [Judge] takes the answers and the caller's clock, and returns a [Report], which the chubby command and package
-// chubbyhttp show. Answers are not trusted: any answer gives a report, and its text is escaped.
+// The package is pure. [Judge] takes the answers and the caller's clock, and returns a [Report],
+// which the chubby command and package chubbyhttp show. Answers are not trusted: any answer gives a
+// report, and its text is escaped.
 //
-// survey.go works out which cell is meant and the condition of each member, findings.go finds the problems, and page.go formats the
-// report.
+// survey.go works out which cell is meant and the condition of each member, findings.go lists the
+// checks that find problems, and page.go formats the report.
 package health
 
 import (
@@ -17,128 +19,136 @@ import (
 	"github.com/chubbygo/chubby/internal/state/level"
 )
 
-// View says who looks.
+// View describes the caller of Judge: a member that shows its status page, or the chubby command.
 type View struct {
-	Self    string           // ID of the node that shows the page; "" = a command, which is no member
-	Now     time.Time        // by the caller's clock
-	Command string           // how cures call the command, with the flags that find the cell, as Quote gives them; "" = "chubby"
-	Checks  map[string]error // by ID, what Client.CheckMember said; nil = nobody asked
-	Unnamed bool             // the settings name no cell, so that commands look for another one than this
+	Self string    // ID of the node that shows the page; "" if the caller is the command
+	Now  time.Time // the current time by the caller's clock
+
+	// Command begins each suggested command line: the program and the flags that find the cell,
+	// quoted with Quote. The default is "chubby".
+	Command string
+
+	Checks  map[string]error // results of Client.CheckMember by member ID; nil if no check was run
+	Unnamed bool             // no setting names the cell, so other commands would look for another cell
 }
 
-// State is how a cell is, in words to be read from afar.
+// State is the overall health of a cell, as the first word of the status page shows it.
 type State string
 
 // The states, from good to bad.
 const (
 	Healthy     State = "HEALTHY"
-	Degraded    State = "DEGRADED"      // it works, and something should be done
-	Refusing    State = "REFUSES CALLS" // a limit is reached: what the cell refuses is in the summary
-	Partial     State = "PARTLY SEEN"   // it works for the one who answered; nobody else was reached
+	Degraded    State = "DEGRADED"      // the cell works, but an operator should act
+	Refusing    State = "REFUSES CALLS" // a limit is reached; the summary says which calls are refused
+	Partial     State = "PARTLY SEEN"   // the answers show too little of the cell to judge it
 	Waiting     State = "NOT FOUNDED"   // the nodes that answer are in no cell yet
-	NoLeader    State = "NO LEADER"     // a majority answers and has not elected anybody
+	NoLeader    State = "NO LEADER"     // a majority answers, but has not elected a cell leader
 	NoMajority  State = "NO MAJORITY"   // nothing can be written until more voters run
-	Unreachable State = "UNREACHABLE"   // nobody answers
+	Unreachable State = "UNREACHABLE"   // no node answers
 )
 
-// Report is what Judge finds.
+// Report is the result of Judge.
 type Report struct {
 	State    State     `json:"state"`
-	Cell     string    `json:"cell,omitempty"` // its name; "" = nobody told it
-	Summary  string    `json:"summary"`        // one line
-	Next     string    `json:"next,omitempty"` // what to do first: a command where one helps; "" = nothing
-	Findings []Finding `json:"findings"`       // the most urgent first
-	Members  []Member  `json:"members"`        // in the order of their IDs
+	Cell     string    `json:"cell,omitempty"` // the cell's name; "" if no answer has it
+	Summary  string    `json:"summary"`        // the cell's health in one line
+	Next     string    `json:"next,omitempty"` // the first step, if possible a command; "" if none is needed
+	Findings []Finding `json:"findings"`       // the most urgent finding comes first
+	Members  []Member  `json:"members"`        // the cell's members, sorted by ID
 
-	lines   []Line // the rest of the page
-	command string // View.Command
+	detailLines []Line // the lines of the page after the summary and the next step
+	command     string // a copy of View.Command
 }
 
-// Kind tells findings apart. The order is that in which they are looked for and shown.
+// Kind is the category of a finding. The constants are roughly in the order of urgency.
 type Kind string
 
-// What can be found.
+// The kinds of findings.
 const (
 	Unanswered  Kind = "address"     // an address leads to no node of the cell
-	TwoCells    Kind = "two cells"   // the addresses lead to several
-	LostQuorum  Kind = "no majority" // too few voters answer, or they elect nobody
+	TwoCells    Kind = "two cells"   // the addresses lead to several cells
+	LostQuorum  Kind = "no majority" // too few voters answer, or they elect no cell leader
 	Refused     Kind = "refused"     // the cell refuses calls
 	LostDisk    Kind = "lost disk"   // a member came back with an older copy of its disk
 	Twin        Kind = "runs twice"  // two processes have copies of a member's directory
 	Silent      Kind = "silent"      // a member does not answer
-	Fresh       Kind = "fresh node"  // a node waits to be taken in
+	Fresh       Kind = "fresh node"  // a node waits to join the cell
 	Unready     Kind = "not ready"   // a member has yet to catch up, or to get its vote
-	Witness     Kind = "witness"     // the one of a cell of two nodes does not help, or only one of them has everything
-	Spare       Kind = "voters"      // their number bears no failure, or no more than a smaller one
-	Elections   Kind = "elections"   // the leader changes too often
-	LittleDisk  Kind = "little disk" //
-	SlowDisk    Kind = "slow disk"   //
-	Certificate Kind = "certificate" // it ends soon
-	Clocks      Kind = "clocks"      // they differ
-	Releases    Kind = "releases"    // they differ, or options do
-	Unnamed     Kind = "cell name"   // the settings do not have it
+	Witness     Kind = "witness"     // the witness is unusable, or one of two nodes lacks writes
+	Spare       Kind = "voters"      // the cell has one voter, or an even number of voters
+	Elections   Kind = "elections"   // the cell leader changes too often
+	LittleDisk  Kind = "little disk" // a member's disk has little free space
+	SlowDisk    Kind = "slow disk"   // a write to a member's disk was slow
+	Certificate Kind = "certificate" // a member's certificate expires soon, or has expired
+	Clocks      Kind = "clocks"      // the clocks of the machines differ
+	Releases    Kind = "releases"    // members differ in their release or their options
+	Unnamed     Kind = "cell name"   // no setting names the cell
 	Uncovered   Kind = "crash"       // a process with ReleaseOnCrash has no lifeline
-	Founders    Kind = "join only"   // members could found a cell anew
-	OtherState  Kind = "other state" // a member has not the state that it should have
+	Founders    Kind = "join only"   // members without JoinOnly could found a new, empty cell
+	OtherState  Kind = "other state" // a member's state failed Client.CheckMember
 )
 
-// Finding is something that somebody should know.
+// Finding is a problem or a piece of advice for an operator.
 type Finding struct {
 	Kind   Kind     `json:"kind"`
-	Advice bool     `json:"advice,omitempty"` // nothing is wrong yet
-	Text   string   `json:"text"`             // what is so
-	Cure   string   `json:"cure"`             // what to do, in words
-	Type   []string `json:"type,omitempty"`   // commands that do it, in their order
+	Advice bool     `json:"advice,omitempty"` // the finding is only advice: nothing is wrong yet
+	Text   string   `json:"text"`             // the description of the problem
+	Cure   string   `json:"cure"`             // the remedy, in words
+	Type   []string `json:"type,omitempty"`   // the commands that carry out the remedy, in order
 
-	quiet bool // it is nothing new: the page does not count it
+	// uncounted marks standing advice, which the status page leaves out of its count of findings.
+	uncounted bool
 
-	last bool // Type gives up what a member has, and is for the day when the first sentence of Cure cannot be followed
+	// lastResort means that the commands in Type are needed only if the first sentence of Cure
+	// cannot be followed. Most such commands discard a member's data.
+	lastResort bool
 }
 
-// Member is one of the cell's, as far as the answers tell.
+// Member is the condition of one member of the cell, as far as the answers show it.
 type Member struct {
 	ID      string `json:"id"`
 	Addr    string `json:"addr"`
 	Voter   bool   `json:"voter"`
 	Leader  bool   `json:"leader"`
-	Answers bool   `json:"answers"`          // to us, or to the leader
-	Silent  string `json:"silent,omitempty"` // for how long the leader has not heard from it
-	Behind  uint64 `json:"behind"`           // entries of the log that it lacks
-	Note    string `json:"note,omitempty"`   // as on the page
+	Answers bool   `json:"answers"`          // the member answers the caller or the cell leader
+	Silent  string `json:"silent,omitempty"` // the time since the cell leader heard from the member
+	Behind  uint64 `json:"behind"`           // the number of log entries that the member lacks
+	Note    string `json:"note,omitempty"`   // the member's line on the status page
 }
 
 // OK reports whether nothing needs to be done. Advice does not count.
 func (r Report) OK() bool { return r.State == Healthy }
 
-// Judge says how the cell is to which most of the answers lead. They may come in any order, from members of several cells, and from one
-// member by several addresses.
+// Judge reports on the cell to which most of the answers belong. The answers may come in any order,
+// from members of several cells, and from one member through several addresses.
 func Judge(answers []chubby.Probed, v View) Report {
 	if v.Command == "" {
 		v.Command = "chubby"
 	}
-	s := look(answers, v)
-	r := Report{Cell: s.name, Findings: s.findings(), command: v.Command}
-	r.State, r.Summary = s.state(r.Findings)
+	s := newSurvey(answers, v)
+	r := Report{Cell: s.cellName, Findings: s.collectFindings(), command: v.Command}
+	r.State, r.Summary = s.summarizeState(r.Findings)
 	if len(r.Findings) > 0 && !r.Findings[0].Advice {
-		r.Next = r.Findings[0].next()
+		r.Next = r.Findings[0].nextStep()
 	}
 	for _, m := range s.members {
 		r.Members = append(r.Members, m.Member)
 	}
-	r.lines = s.lines()
+	r.detailLines = s.detailLines()
 	return r
 }
 
-// next is what a line has room for. To give up data is never the first thing to do.
-func (f Finding) next() string {
-	if len(f.Type) > 0 && !f.last {
+// nextStep returns the remedy in one line: the first command, or else the first sentence of Cure.
+// It never suggests a last resort, which may discard data.
+func (f Finding) nextStep() string {
+	if len(f.Type) > 0 && !f.lastResort {
 		return f.Type[0]
 	}
 	first, _, _ := strings.Cut(f.Cure, ". ")
 	return first
 }
 
-// Lasting reports whether a node that stopped by this fault would stop again, and so whether starting it again is of no use.
+// Lasting reports whether a node that stopped with err would stop again, so a restart is useless.
 func Lasting(err error) bool {
 	if errors.As(err, new(fault.Passing)) {
 		return false

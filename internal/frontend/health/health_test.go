@@ -102,7 +102,8 @@ func (f *fixture) leaderless() {
 	}
 }
 
-// TestPages shows the page and the doctor's advice for all that people meet. Read them as the one who was woken up.
+// TestPages shows the page and the doctor's advice for all that people meet. Read them as the one
+// who was woken up.
 func TestPages(t *testing.T) {
 	for _, test := range []struct {
 		name  string

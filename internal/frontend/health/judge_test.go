@@ -74,7 +74,8 @@ func TestAnswersInAnyOrder(t *testing.T) {
 	}
 }
 
-// TestOtherSpelling: a member that is down is no second trouble because the caller knows it by another address.
+// TestOtherSpelling: a member that is down is no second trouble because the caller knows it by
+// another address.
 func TestOtherSpelling(t *testing.T) {
 	f := healthy(3)
 	f.lose(refused, time.Minute, 2)
@@ -85,7 +86,8 @@ func TestOtherSpelling(t *testing.T) {
 	}
 }
 
-// TestDeposedLeader: who was cut off and still believes to lead does not count against those who know better.
+// TestDeposedLeader: who was cut off and still believes to lead does not count against those who
+// know better.
 func TestDeposedLeader(t *testing.T) {
 	f := healthy(3)
 	cut := f.status(2)
@@ -94,6 +96,17 @@ func TestDeposedLeader(t *testing.T) {
 		if m.Leader != (m.ID == "web-0") {
 			t.Errorf("%s leads: %v", m.ID, m.Leader)
 		}
+	}
+}
+
+// A node that has just been taken in knows its leader, and no member yet. Its page must not say
+// that the next machine may be replaced.
+func TestNewcomerDoesNotKnowTheCell(t *testing.T) {
+	r := Judge([]chubby.Probed{{Addr: "web-2:8900", Status: chubby.Status{
+		ID: "web-2", Cell: "orders", CellID: "c0ffee", Role: chubby.RoleNonvoter, LeaderID: "web-0", Term: 7,
+	}}}, View{Self: "web-2", Now: now})
+	if r.State != Partial {
+		t.Errorf("the page says\n%s", r.Text())
 	}
 }
 
@@ -115,10 +128,10 @@ func TestQuote(t *testing.T) {
 
 func TestWords(t *testing.T) {
 	for _, test := range []struct{ got, want string }{
-		{span(-time.Second), "0 ms"}, {span(4 * time.Millisecond), "4 ms"}, {span(59*time.Second + 999*time.Millisecond), "59s"},
-		{span(time.Minute), "1m"}, {span(252 * time.Second), "4m12s"}, {span(2 * time.Hour), "2h"}, {span(76*time.Hour + time.Minute), "3d4h"},
-		{size(0), "0 bytes"}, {size(1000), "1.0 kB"}, {size(9_949_000), "9.9 MB"}, {size(9_960_000), "10 MB"}, {size(999_600_000), "1.0 GB"}, {size(1<<63 - 1), "9.2 EB"},
-		{list(nil), ""}, {list([]string{"a"}), "a"}, {list([]string{"a", "b"}), "a and b"}, {list([]string{"a", "b", "c"}), "a, b and c"},
+		{formatDuration(-time.Second), "0 ms"}, {formatDuration(4 * time.Millisecond), "4 ms"}, {formatDuration(59*time.Second + 999*time.Millisecond), "59s"},
+		{formatDuration(time.Minute), "1m"}, {formatDuration(252 * time.Second), "4m12s"}, {formatDuration(2 * time.Hour), "2h"}, {formatDuration(76*time.Hour + time.Minute), "3d4h"},
+		{formatBytes(0), "0 bytes"}, {formatBytes(1000), "1.0 kB"}, {formatBytes(9_949_000), "9.9 MB"}, {formatBytes(9_960_000), "10 MB"}, {formatBytes(999_600_000), "1.0 GB"}, {formatBytes(1<<63 - 1), "9.2 EB"},
+		{joinNames(nil), ""}, {joinNames([]string{"a"}), "a"}, {joinNames([]string{"a", "b"}), "a and b"}, {joinNames([]string{"a", "b", "c"}), "a, b and c"},
 	} {
 		if test.got != test.want {
 			t.Errorf("got %q, want %q", test.got, test.want)

@@ -10,45 +10,45 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// Line is one of the page: what it is about, and what is so. Both are safe to show.
+// Line is one line of the status page: a label and its text. Both are escaped and safe to show.
 type Line struct{ Name, Text string }
 
-// note says how a member is.
-func (s *survey) note(m member) string {
+// describeMember returns the text of a member's line on the status page.
+func (s *survey) describeMember(m member) string {
 	how := "silent"
 	switch {
 	case m.status != nil && m.status.Role == chubby.RoleStopped:
 		how = "stopped"
-	case m.cutOff:
-		how = "cut off from the cell leader for " + span(m.silent)
+	case m.cutOffFromLeader:
+		how = "cut off from the cell leader for " + formatDuration(m.silentFor)
 	case m.status != nil:
 		how = "answers"
-	case m.older() && m.Leader:
+	case m.hasOlderRelease() && m.Leader:
 		how = "leads the cell, has an older release"
-	case m.older():
+	case m.hasOlderRelease():
 		how = "answers, has an older release"
-	case s.alone() && m.Leader:
+	case s.onlyOneFollowerAnswered() && m.Leader:
 		how = "leads the cell, did not answer here"
-	case s.alone():
+	case s.onlyOneFollowerAnswered():
 		how = "did not answer here"
 	case m.Answers && m.Leader:
 		how = "leads the cell, answers the others"
 	case m.Answers:
 		how = "answers the cell leader"
-	case expired(m.err):
+	case isCertificateExpired(m.probeErr):
 		how = "certificate expired, or a clock is wrong"
-	case m.distrusts():
+	case m.rejectsCredentials():
 		how = "has another secret or certificate"
-	case m.silent > 0:
-		how = "silent " + span(m.silent)
+	case m.silentFor > 0:
+		how = "silent " + formatDuration(m.silentFor)
 	}
-	if m.Answers && !m.Leader && !(m.older() && s.leader == nil) {
+	if m.Answers && !m.Leader && !(m.hasOlderRelease() && s.leader == nil) {
 		how += fmt.Sprintf("  %d behind", m.Behind)
 	}
-	if f, ok := s.waits(m.ID); ok && m.Answers {
+	if f, ok := s.freshNodeWithID(m.ID); ok && m.Answers {
 		how += "; another node has this ID, too"
 	} else if ok {
-		how += "; a fresh " + freshText(f)
+		how += "; a fresh " + describeFreshNode(f)
 	}
 	if m.Voter {
 		return "voter  " + how
@@ -59,26 +59,26 @@ func (s *survey) note(m member) string {
 	return "nonvoter  " + how
 }
 
-// lines gives the page but for its first two.
-func (s *survey) lines() []Line {
+// detailLines returns the lines of the status page that follow the summary and the next step.
+func (s *survey) detailLines() []Line {
 	var page []Line
 	add := func(name, format string, args ...any) {
 		page = append(page, Line{Plain(name), fmt.Sprintf(format, args...)})
 	}
 	for i := range s.nodes {
 		if n := &s.nodes[i]; n.ID == s.view.Self {
-			add("this", "%s  %s  %s", Plain(n.ID), Plain(string(n.Role)), s.readiness(n))
+			add("this", "%s  %s  %s", Plain(n.ID), Plain(string(n.Role)), s.describeReadiness(n))
 		}
 	}
 	if s.leaderID != "" {
-		add("cell leader", "%s%s", Plain(s.leaderID), s.leaderSince())
+		add("cell leader", "%s%s", Plain(s.leaderID), s.describeLeaderTenure())
 	}
 	for _, m := range s.members {
 		add(m.ID, "%s", m.Note)
 	}
-	for _, n := range s.fresh {
+	for _, n := range s.freshNodes {
 		if slices.ContainsFunc(s.members, func(m member) bool { return m.ID == n.ID }) {
-			continue // it stands beside the member whose place it wants
+			continue // the line of the member with this ID mentions the fresh node
 		}
 		if n.Waits != "" {
 			add(n.ID, "in no cell yet: %s", Plain(n.Waits))
@@ -86,29 +86,30 @@ func (s *survey) lines() []Line {
 			add(n.ID, "in no cell yet")
 		}
 	}
-	for _, p := range s.failed {
+	for _, p := range s.failedProbes {
 		if len(s.nodes) == 0 {
-			add(p.Addr, "%s", cause(p.Err))
+			add(p.Addr, "%s", describeProbeError(p.Err))
 		}
 	}
-	if line := s.thirdLine(); line != "" {
+	if line := s.witnessLine(); line != "" {
 		add("witness", "%s", line)
 	}
-	if best := s.best(); best != nil {
+	if best := s.bestInformedNode(); best != nil {
 		add("holders", "%s, %d waiting, %s, %d expired in the last hour",
-			plural(best.Locks, "lock", "locks"), best.Waiters, plural(best.Sessions, "session", "sessions"), best.Expired)
+			countWithNoun(best.Locks, "lock", "locks"), best.Waiters,
+			countWithNoun(best.Sessions, "session", "sessions"), best.Expired)
 		if line := s.crashLine(); line != "" {
 			add("crashes", "%s", line)
 		}
-		if disk := s.disks(); disk != "" {
+		if disk := s.diskLine(); disk != "" {
 			add("disk", "%s", disk)
 		}
-		add("backup", "%s", s.backup())
+		add("backup", "%s", s.backupLine())
 	}
 	return page
 }
 
-func (s *survey) readiness(n *chubby.Status) string {
+func (s *survey) describeReadiness(n *chubby.Status) string {
 	if !n.Ready {
 		if n.Waits != "" {
 			return "not ready: " + Plain(n.Waits)
@@ -123,8 +124,9 @@ func (s *survey) readiness(n *chubby.Status) string {
 	return "ready"
 }
 
-// leaderSince says for how long the leader is known, by whoever has known it longest.
-func (s *survey) leaderSince() string {
+// describeLeaderTenure returns the cell leader's term and how long it has led. The duration comes
+// from the node that has known the leader longest.
+func (s *survey) describeLeaderTenure() string {
 	var known time.Duration
 	for _, n := range s.nodes {
 		if n.LeaderID == s.leaderID {
@@ -132,13 +134,13 @@ func (s *survey) leaderSince() string {
 		}
 	}
 	if known == 0 {
-		return fmt.Sprintf("  in term %d", s.best().Term)
+		return fmt.Sprintf("  in term %d", s.bestInformedNode().Term)
 	}
-	return fmt.Sprintf("  for %s, term %d", span(known), s.best().Term)
+	return fmt.Sprintf("  for %s, term %d", formatDuration(known), s.bestInformedNode().Term)
 }
 
-// disks gives the worst of them.
-func (s *survey) disks() string {
+// diskLine returns the status page's line about the fullest disk and the slowest disk.
+func (s *survey) diskLine() string {
 	var full, slow *chubby.Status
 	for i := range s.nodes {
 		n := &s.nodes[i]
@@ -157,15 +159,16 @@ func (s *survey) disks() string {
 	}
 	var parts []string
 	if full != nil {
-		parts = append(parts, size(full.DiskFree)+" free"+on(full))
+		parts = append(parts, formatBytes(full.DiskFree)+" free"+on(full))
 	}
 	if slow != nil {
-		parts = append(parts, "slowest write "+span(slow.SlowestWrite)+on(slow)+" in the last minute")
+		parts = append(parts, "slowest write "+formatDuration(slow.SlowestWrite)+on(slow)+" in the last minute")
 	}
 	return strings.Join(parts, ", ")
 }
 
-func (s *survey) backup() string {
+// backupLine returns the status page's line about the most recent backup.
+func (s *survey) backupLine() string {
 	var last *chubby.Status
 	for i := range s.nodes {
 		if n := &s.nodes[i]; !n.LastBackup.IsZero() && (last == nil || n.LastBackup.After(last.LastBackup)) {
@@ -176,35 +179,35 @@ func (s *survey) backup() string {
 	case last == nil:
 		return "none since the nodes were started"
 	case last.ID == s.view.Self:
-		return span(s.view.Now.Sub(last.LastBackup)) + " ago from here"
+		return formatDuration(s.view.Now.Sub(last.LastBackup)) + " ago from here"
 	}
-	return span(s.view.Now.Sub(last.LastBackup)) + " ago from " + Plain(last.ID)
+	return formatDuration(s.view.Now.Sub(last.LastBackup)) + " ago from " + Plain(last.ID)
 }
 
-// Lines are the page that a person reads at night: how the cell is, what to do next, and a line for each thing to know.
+// Lines returns the status page: the cell's health, the next step, and the details.
 func (r Report) Lines() []Line {
 	page := []Line{{string(r.State), r.Summary}}
 	if r.Next != "" {
-		// What is to be done makes sense to whoever knows what for.
+		// The next step needs its reason, unless the summary gives the reason already.
 		if why := r.Findings[0].Text; !strings.HasSuffix(r.Summary, why) {
 			page = append(page, Line{"why", why})
 		}
 		page = append(page, Line{"next", r.Next})
 	}
-	page = append(page, r.lines...)
+	page = append(page, r.detailLines...)
 	n := 0
 	for _, f := range r.Findings {
-		if !f.quiet {
+		if !f.uncounted {
 			n++
 		}
 	}
 	if n > 1 || n == 1 && r.Next == "" {
-		page = append(page, Line{"findings", number(n) + ": " + r.command + " doctor"})
+		page = append(page, Line{"findings", formatCount(n) + ": " + r.command + " doctor"})
 	}
 	return page
 }
 
-// Text gives the Lines as text.
+// Text returns the Lines as text in two columns.
 func (r Report) Text() string {
 	page := r.Lines()
 	width := 0
@@ -218,7 +221,8 @@ func (r Report) Text() string {
 	return b.String()
 }
 
-// Advice is what the doctor says: each finding, and what to do about it. Commands stand on lines of their own.
+// Advice returns the output of "chubby doctor": each finding with its remedy. Each command is on a
+// line of its own.
 func (r Report) Advice() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s  %s\n", r.State, r.Summary)

@@ -9,7 +9,7 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// Past says what happened, in one line that is safe to show.
+// Past describes an event in one line that is safe to show.
 func Past(e chubby.PastEvent) string {
 	who, before, path := Plain(e.Who), Plain(e.Before), Plain(e.Path)
 	if who == "" {
@@ -26,17 +26,20 @@ func Past(e chubby.PastEvent) string {
 			text += "; nobody led for " + Brief(e.Lasted)
 		}
 	case chubby.PastNoLeader:
-		if text = "nobody led the cell for "; e.Open {
+		text = "nobody led the cell for "
+		if e.Open {
 			text = "nobody has led the cell for "
 		}
 		text += Brief(e.Lasted)
 	case chubby.PastSilent:
-		if text = who + " was silent for "; e.Open {
+		text = who + " was silent for "
+		if e.Open {
 			text = who + " has been silent for "
 		}
 		text += Brief(e.Lasted)
 	case chubby.PastElected:
-		if text = path + ": " + who + " leads"; before != "" {
+		text = path + ": " + who + " leads"
+		if before != "" {
 			text = path + " passed from " + before + " to " + who
 		}
 	case chubby.PastExpired, chubby.PastCrashed:
@@ -48,9 +51,9 @@ func Past(e chubby.PastEvent) string {
 			text += ", which held " + path
 		}
 		if e.Locks > 1 {
-			text += " and " + plural(e.Locks-1, "more lock", "more locks")
+			text += " and " + countWithNoun(e.Locks-1, "more lock", "more locks")
 		}
-	default: // of a newer release
+	default: // a kind of event from a newer release
 		text = strings.TrimSpace(Plain(string(e.Kind)) + " " + who + " " + path)
 	}
 	if e.More > 0 {
@@ -59,37 +62,38 @@ func Past(e chubby.PastEvent) string {
 	return text
 }
 
-// Brief gives a time as people say it: 1.2s, 9s, 3m20s, 5d4h.
+// Brief formats a duration for people: 1.2s, 9s, 3m20s, 5d4h.
 func Brief(d time.Duration) string {
 	if d >= time.Second && d < 10*time.Second && d%time.Second >= 100*time.Millisecond {
 		return fmt.Sprintf("%.1fs", d.Truncate(100*time.Millisecond).Seconds())
 	}
-	return span(d)
+	return formatDuration(d)
 }
 
-// Size gives a number of bytes as people say it.
-func Size(n int64) string { return size(n) }
+// Size formats a number of bytes for people, such as "1.5 MB".
+func Size(n int64) string { return formatBytes(n) }
 
-// Held says for how long something has been so, "" if nothing is known. With atLeast it may be much longer.
+// Held formats how long something has lasted. If atLeast is set, d is only a lower bound, and Held
+// returns "" for a bound of less than a second.
 func Held(d time.Duration, atLeast bool) string {
 	switch {
 	case atLeast && d < time.Second:
 		return ""
 	case atLeast:
-		return "over " + span(d)
+		return "over " + formatDuration(d)
 	}
-	return span(d)
+	return formatDuration(d)
 }
 
-// StandBy says how many wait to lead.
+// StandBy describes the number of candidates that wait in an election.
 func StandBy(n int) string {
 	if n == 0 {
 		return "nobody stands by"
 	}
-	return plural(n, "stands by", "stand by")
+	return countWithNoun(n, "stands by", "stand by")
 }
 
-// Holder says who holds a lock.
+// Holder describes the holders of a lock.
 func Holder(l *chubby.HeldLock) string {
 	var names []string
 	for _, h := range l.Holders {
@@ -114,12 +118,16 @@ func Holder(l *chubby.HeldLock) string {
 	return text
 }
 
-// LastHour joins what members remember with what one of them has told in an Overview, the oldest first. Each that led the cell knows who was
-// silent then. Who led knows best that has run longest: its Status comes, too, nil if none has anything.
-func LastHour(answers []chubby.Probed, named []chubby.PastEvent) (events []chubby.PastEvent, longest *chubby.Status) {
+// LastHour merges the events in the members' answers with named, the events from an Overview, and
+// sorts them by time. Events about silent members come from all answers, because each member knows
+// them only for the time when it led the cell. The other events come from the member that has run
+// longest. LastHour also returns the Status of that member, or nil if no member reports events.
+func LastHour(
+	answers []chubby.Probed, named []chubby.PastEvent,
+) (events []chubby.PastEvent, longest *chubby.Status) {
 	for i := range answers {
 		s := &answers[i].Status
-		if answers[i].Err != nil || s.Began.IsZero() { // silent, or of an older release
+		if answers[i].Err != nil || s.Began.IsZero() { // the node is silent, or has an older release
 			continue
 		}
 		if longest == nil || s.Began.Before(longest.Began) {

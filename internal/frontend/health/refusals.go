@@ -8,14 +8,16 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// Refusal says what a node refuses, and why. With the leader it is what the cell refuses.
+// Refusal describes which calls node n refuses, and why. If n is the cell leader, the whole cell
+// refuses them.
 func Refusal(n *chubby.Status, r chubby.Refusal) string {
 	why := fmt.Sprintf("there are %d, and Limits.%s is %d", r.Has, Plain(r.Limit), r.Most)
 	switch r.Limit {
-	case minFreeDisk:
-		why = fmt.Sprintf("the disk of %s has %s left, and Limits.MinFreeDisk is %s", Plain(n.ID), size(r.Has), size(r.Most))
+	case limitMinFreeDisk:
+		why = fmt.Sprintf("the disk of %s has %s left, and Limits.MinFreeDisk is %s",
+			Plain(n.ID), formatBytes(r.Has), formatBytes(r.Most))
 	case "TotalBytes":
-		why = fmt.Sprintf("the cell has %s, and Limits.TotalBytes is %s", size(r.Has), size(r.Most))
+		why = fmt.Sprintf("the cell has %s, and Limits.TotalBytes is %s", formatBytes(r.Has), formatBytes(r.Most))
 	case "Entries":
 		if r.Has == int64(n.Entries) {
 			why = fmt.Sprintf("there are %d entries, and Limits.Entries is %d", r.Has, r.Most)
@@ -24,29 +26,31 @@ func Refusal(n *chubby.Status, r chubby.Refusal) string {
 	return Plain(r.Calls) + " are refused: " + why
 }
 
-const minFreeDisk = "MinFreeDisk"
+const limitMinFreeDisk = "MinFreeDisk"
 
-// freeSpace says what to do about a disk that is nearly full.
-func freeSpace(n *chubby.Status) string {
-	return "free space on the disk of " + Plain(n.ID) + ", but delete no file in " + cmp.Or(Plain(n.Dir), "its data directory")
+// cureLowDiskSpace returns the remedy for a disk that is nearly full.
+func cureLowDiskSpace(n *chubby.Status) string {
+	dir := cmp.Or(Plain(n.Dir), "its data directory")
+	return "free space on the disk of " + Plain(n.ID) + ", but delete no file in " + dir
 }
 
-// refusals tells of calls that the cell refuses, though it has a leader and a majority. What the leader says counts. Any other member
-// knows as much of it as stands in the state of the cell, and nothing of the leader's disk.
-func (s *survey) refusals() (all []Finding) {
-	n := s.best()
+// findRefusedCalls reports calls that the cell refuses although it has a leader and a majority. It
+// prefers the cell leader's answer. Other members know the limits that follow from the replicated
+// state, but not whether the leader's disk is full.
+func (s *survey) findRefusedCalls() (all []Finding) {
+	n := s.bestInformedNode()
 	if n == nil || s.leaderID == "" {
 		return nil
 	}
 	for _, r := range n.Refused {
-		if r.Limit == minFreeDisk && s.leader == nil {
+		if r.Limit == limitMinFreeDisk && s.leader == nil {
 			continue
 		}
 		f := Finding{Kind: Refused, Text: Refusal(n, r)}
 		raise := ", or raise Limits." + Plain(r.Limit) + " on every node"
 		switch r.Limit {
-		case minFreeDisk:
-			f.Cure = freeSpace(n)
+		case limitMinFreeDisk:
+			f.Cure = cureLowDiskSpace(n)
 		case "TotalBytes", "Entries":
 			f.Cure = "delete entries that nobody needs" + raise
 		case "Sessions":
@@ -60,7 +64,8 @@ func (s *survey) refusals() (all []Finding) {
 	return all
 }
 
-// lacksRoom reports whether a node could take no writes for want of space on its disk, if it led the cell.
-func lacksRoom(n *chubby.Status) bool {
-	return slices.ContainsFunc(n.Refused, func(r chubby.Refusal) bool { return r.Limit == minFreeDisk })
+// isBelowMinFreeDisk reports whether a node has so little disk space that, as cell leader, it would
+// refuse writes.
+func isBelowMinFreeDisk(n *chubby.Status) bool {
+	return slices.ContainsFunc(n.Refused, func(r chubby.Refusal) bool { return r.Limit == limitMinFreeDisk })
 }

@@ -8,28 +8,31 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// Replicas without disks have cures of their own: nobody can start one again that has ended.
+// Replicas without disks need their own remedies, because a replica that has ended cannot be
+// restarted.
 
-// cureReplicaAddress is for an address of the replicas' name at which nobody answers.
+// cureReplicaAddress is the remedy if the replicas' DNS name has an address where no node answers.
 const cureReplicaAddress = fault.CureNoProcess + ". `kubectl get pods -o wide` shows which pod has the address. " +
 	"If a process runs there, see why it cannot be reached"
 
-// diskless reports whether the nodes that answer are replicas without disks.
-func (s *survey) diskless() bool {
-	nodes := slices.Concat(s.nodes, s.fresh)
+// isDiskless reports whether the nodes that answer are replicas without disks.
+func (s *survey) isDiskless() bool {
+	nodes := slices.Concat(s.nodes, s.freshNodes)
 	return len(nodes) > 0 && !slices.ContainsFunc(nodes, func(n chubby.Status) bool {
 		return n.Dir != "" || n.Settings["Expect"] == ""
 	})
 }
 
-// waitsForAddresses gives the words in which a node says that silent addresses keep it from founding a cell.
-func waitsForAddresses(n *chubby.Status) (words string, ok bool) {
+// blockingAddressesText reports whether silent addresses keep a node from founding a cell. If so,
+// it returns the node's own description of them.
+func blockingAddressesText(n *chubby.Status) (words string, ok bool) {
 	words, _, ok = strings.Cut(n.Waits, "; "+fault.CureNoProcess)
 	return Plain(words), ok
 }
 
-// cureSilentReplica is for a member without a disk that does not answer, in a cell that works.
+// cureSilentReplica returns the remedy for a silent member without a disk, in a cell that works.
 func (s *survey) cureSilentReplica(m member) string {
-	return "if " + Plain(m.ID) + " has ended, wait: a new replica gets its vote, and the cell removes it after AutoReplace. " +
+	return "if " + Plain(m.ID) + " has ended, wait: " +
+		"a new replica gets its vote, and the cell removes it after AutoReplace. " +
 		"If it still runs, see why " + Plain(s.leaderID) + " does not reach it at " + Plain(m.Addr)
 }

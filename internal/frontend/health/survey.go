@@ -11,40 +11,42 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// survey is what a set of answers says, before anything is said about it.
+// survey holds the nodes' answers, sorted by cell and by member. The findings and the status page
+// are derived from it.
 type survey struct {
 	view View
 
-	name     string          // of the cell
-	nodes    []chubby.Status // those of the cell that answered, each once, by ID
-	strays   []chubby.Probed // those of other cells
-	fresh    []chubby.Status // those in no cell
-	failed   []chubby.Probed // addresses without an answer that are no member's
-	members  []member        // by ID
-	leader   *chubby.Status  // nil if it did not answer
-	leaderID string          // "" = nobody who answered knows one
+	cellName         string
+	nodes            []chubby.Status // one answer of each node in the cell that answered, sorted by ID
+	otherCellAnswers []chubby.Probed // answers of nodes that belong to other cells
+	freshNodes       []chubby.Status // answers of nodes that are in no cell yet
+	failedProbes     []chubby.Probed // addresses that gave no status, except those of silent members
+	members          []member        // the cell's members, sorted by ID
+	leader           *chubby.Status  // the cell leader's answer; nil if it did not answer
+	leaderID         string          // "" if no node that answered knows a cell leader
 }
 
-// member is what is known of one.
+// member is a Member with the details that the findings need.
 type member struct {
 	Member
-	status *chubby.Status // its own answer, or nil
-	err    error          // why it gave none
-	silent time.Duration  // since the leader heard from it, if the leader tells
-	// wantsVote: it is to get a vote, and has none yet, as it says itself or the leader does.
-	wantsVote bool
-	cutOff    bool // it answers us, and the leader has not heard from it for long
+	status           *chubby.Status // the member's own answer, or nil
+	probeErr         error          // why the member gave no answer
+	silentFor        time.Duration  // time since the cell leader heard from the member; 0 if unknown
+	wantsVote        bool           // the member is a nonvoter that waits to become a voter
+	cutOffFromLeader bool           // the member answers the caller, but not the cell leader
 }
 
-// older reports whether the member runs, with a release that tells no more than that.
-func (m member) older() bool { return errors.Is(m.err, chubby.ErrConflict) }
+// hasOlderRelease reports whether the member runs a release that is too old to report its status.
+func (m member) hasOlderRelease() bool { return errors.Is(m.probeErr, chubby.ErrConflict) }
 
-// distrusts reports whether the member runs and lets nobody in who has our secret or certificate.
-func (m member) distrusts() bool { return errors.Is(m.err, chubby.ErrPermission) }
+// rejectsCredentials reports whether the member runs and refuses the caller's secret or
+// certificate.
+func (m member) rejectsCredentials() bool { return errors.Is(m.probeErr, chubby.ErrPermission) }
 
-// recent is how lately the leader must have heard from a member that counts as running though it did not answer us. The leader asks
-// several times in a HeartbeatTimeout.
-func (s *survey) recent() time.Duration {
+// recentContactLimit returns how recently the cell leader must have heard from a member for it to
+// count as running, even if it did not answer the caller. The leader contacts each member several
+// times per HeartbeatTimeout.
+func (s *survey) recentContactLimit() time.Duration {
 	heartbeat, err := time.ParseDuration(s.leader.Settings["HeartbeatTimeout"])
 	if err != nil || heartbeat <= 0 {
 		return time.Second
@@ -52,44 +54,46 @@ func (s *survey) recent() time.Duration {
 	return 2 * min(heartbeat, time.Minute)
 }
 
-func look(answers []chubby.Probed, v View) *survey {
+// newSurvey chooses the cell that most answers belong to, and works out its leader and members.
+func newSurvey(answers []chubby.Probed, v View) *survey {
 	s := &survey{view: v}
 	cells := make(map[string][]chubby.Probed)
 	for _, a := range answers {
 		switch {
 		case a.Err != nil:
-			s.failed = append(s.failed, a)
+			s.failedProbes = append(s.failedProbes, a)
 		case a.Status.CellID == "" && len(a.Status.Members) == 0:
-			s.fresh = add(s.fresh, a.Status)
+			s.freshNodes = insertNewestStatus(s.freshNodes, a.Status)
 		default:
 			cells[a.Status.CellID] = append(cells[a.Status.CellID], a)
 		}
 	}
 	var best string
 	for id, list := range cells {
-		if best == "" || better(list, cells[best]) {
+		if best == "" || isPreferredCell(list, cells[best]) {
 			best = id
 		}
 	}
 	for _, a := range answers {
 		if a.Err == nil && a.Status.CellID != best && (a.Status.CellID != "" || len(a.Status.Members) > 0) {
-			s.strays = append(s.strays, a)
+			s.otherCellAnswers = append(s.otherCellAnswers, a)
 		}
 	}
 	for _, a := range cells[best] {
-		s.nodes = add(s.nodes, a.Status)
-		s.name = a.Status.Cell
+		s.nodes = insertNewestStatus(s.nodes, a.Status)
+		s.cellName = a.Status.Cell
 	}
-	if s.name == "" && len(s.fresh) > 0 {
-		s.name = s.fresh[0].Cell
+	if s.cellName == "" && len(s.freshNodes) > 0 {
+		s.cellName = s.freshNodes[0].Cell
 	}
-	s.findLeader()
-	s.findMembers()
+	s.resolveLeader()
+	s.resolveMembers()
 	return s
 }
 
-// add keeps one answer of each node, the newest, in the order of their IDs.
-func add(list []chubby.Status, s chubby.Status) []chubby.Status {
+// insertNewestStatus adds s to list, which is sorted by node ID. If list has an answer of the same
+// node already, the newer answer stays.
+func insertNewestStatus(list []chubby.Status, s chubby.Status) []chubby.Status {
 	i, found := slices.BinarySearchFunc(list, s, func(a, b chubby.Status) int { return cmp.Compare(a.ID, b.ID) })
 	if !found {
 		return slices.Insert(list, i, s)
@@ -100,8 +104,9 @@ func add(list []chubby.Status, s chubby.Status) []chubby.Status {
 	return list
 }
 
-// better reports whether a is the cell that is meant rather than b: the one of more nodes, as for dialled clients; of equals the newer.
-func better(a, b []chubby.Probed) bool {
+// isPreferredCell reports whether the report should be about cell a rather than cell b. As for
+// dialled clients, the cell with more answering nodes wins, and then the newer cell.
+func isPreferredCell(a, b []chubby.Probed) bool {
 	ids := func(list []chubby.Probed) int {
 		seen := make(map[string]bool)
 		for _, p := range list {
@@ -113,13 +118,14 @@ func better(a, b []chubby.Probed) bool {
 	return cmp.Or(cmp.Compare(ids(a), ids(b)), cmp.Compare(x.Epoch, y.Epoch), cmp.Compare(y.CellID, x.CellID)) > 0
 }
 
-// findLeader asks the newest term: who was deposed may not know it yet.
-func (s *survey) findLeader() {
+// resolveLeader sets leaderID and leader from the answers with the newest term, because a deposed
+// leader may still believe that it leads.
+func (s *survey) resolveLeader() {
 	var term uint64
 	for i := range s.nodes {
 		n := &s.nodes[i]
 		switch {
-		case n.Role == chubby.RoleStopped || n.LeaderID == "" && n.Role != chubby.RoleLeader || n.Term < term:
+		case n.Role == chubby.RoleStopped, n.LeaderID == "" && n.Role != chubby.RoleLeader, n.Term < term:
 			continue
 		case n.Role == chubby.RoleLeader:
 			s.leaderID = n.ID
@@ -135,8 +141,8 @@ func (s *survey) findLeader() {
 	}
 }
 
-// best is the node that knows most: the leader, or else the one with the newest state.
-func (s *survey) best() *chubby.Status {
+// bestInformedNode returns the cell leader's answer, or else the answer with the newest state.
+func (s *survey) bestInformedNode() *chubby.Status {
 	if s.leader != nil {
 		return s.leader
 	}
@@ -149,8 +155,9 @@ func (s *survey) best() *chubby.Status {
 	return best
 }
 
-func (s *survey) findMembers() {
-	best := s.best()
+// resolveMembers fills s.members from the member list of the best informed node.
+func (s *survey) resolveMembers() {
+	best := s.bestInformedNode()
 	if best == nil {
 		return
 	}
@@ -161,43 +168,45 @@ func (s *survey) findMembers() {
 				k.status = &s.nodes[i]
 			}
 		}
-		k.wantsVote = !m.Voter && (m.WantsVote || k.status != nil && slices.ContainsFunc(k.status.Members, func(own chubby.Member) bool {
-			return own.ID == m.ID && own.WantsVote
-		}))
-		s.failed = slices.DeleteFunc(s.failed, func(p chubby.Probed) bool {
-			// A member is at its address, whatever is wrong there: the name of a lost machine goes with it, and its port to others.
+		wantsVote := func(own chubby.Member) bool { return own.ID == m.ID && own.WantsVote }
+		k.wantsVote = !m.Voter && (m.WantsVote || k.status != nil && slices.ContainsFunc(k.status.Members, wantsVote))
+		s.failedProbes = slices.DeleteFunc(s.failedProbes, func(p chubby.Probed) bool {
+			// Any failure at a member's address counts for that member: when a machine is lost, its
+			// DNS name may disappear, and another program may get its port.
 			if p.Addr != m.Addr {
 				return false
 			}
-			k.err = p.Err
-			return !answered(p.Err)
+			k.probeErr = p.Err
+			return !isRefusalByNode(p.Err)
 		})
 		heard := false
 		if s.leader != nil && m.ID != s.leaderID {
-			k.silent = m.LastContact
-			heard = m.LastContact < s.recent()
+			k.silentFor = m.LastContact
+			heard = m.LastContact < s.recentContactLimit()
 			if m.AppliedIndex < s.leader.CommitIndex {
 				k.Behind = s.leader.CommitIndex - m.AppliedIndex
 			}
 		} else if k.status != nil && k.status.AppliedIndex < k.status.CommitIndex {
 			k.Behind = k.status.CommitIndex - k.status.AppliedIndex
 		}
-		// It may answer us and not reach the leader. Then it has no part in what the cell does.
-		k.cutOff = (k.older() || k.status != nil && k.status.Role != chubby.RoleStopped) && !k.Leader && s.leader != nil && k.silent > 10*s.recent()
-		k.Answers = (k.older() || k.status != nil && k.status.Role != chubby.RoleStopped) && !k.cutOff || heard || k.Leader
-		if !k.Answers && k.silent > 0 {
-			k.Silent = span(k.silent)
+		// A member may answer the caller and not reach the cell leader. Then it is of no use to the
+		// cell.
+		running := k.hasOlderRelease() || k.status != nil && k.status.Role != chubby.RoleStopped
+		k.cutOffFromLeader = running && !k.Leader && s.leader != nil && k.silentFor > 10*s.recentContactLimit()
+		k.Answers = running && !k.cutOffFromLeader || heard || k.Leader
+		if !k.Answers && k.silentFor > 0 {
+			k.Silent = formatDuration(k.silentFor)
 		}
 		s.members = append(s.members, k)
 	}
 	slices.SortFunc(s.members, func(a, b member) int { return cmp.Compare(a.ID, b.ID) })
 	for i := range s.members {
-		s.members[i].Note = s.note(s.members[i])
+		s.members[i].Note = s.describeMember(s.members[i])
 	}
 }
 
-// voters counts them, and those that answer.
-func (s *survey) voters() (all, answer int) {
+// countVoters returns the number of voters, and how many of them answer.
+func (s *survey) countVoters() (all, answer int) {
 	for _, m := range s.members {
 		if m.Voter {
 			all++
@@ -209,13 +218,15 @@ func (s *survey) voters() (all, answer int) {
 	return all, answer
 }
 
-// alone reports whether all that is known comes from one follower, which is in touch with a leader that did not answer.
-func (s *survey) alone() bool {
-	return s.leaderID != "" && s.leader == nil && len(s.nodes) == 1 && len(s.members) > 1 && !slices.ContainsFunc(s.members, member.older)
+// onlyOneFollowerAnswered reports whether the only answer comes from a follower that knows a cell
+// leader.
+func (s *survey) onlyOneFollowerAnswered() bool {
+	return s.leaderID != "" && s.leader == nil && len(s.nodes) == 1 && len(s.members) > 1 &&
+		!slices.ContainsFunc(s.members, member.hasOlderRelease)
 }
 
-// addrOf gives the address of a member.
-func (s *survey) addrOf(id string) string {
+// memberAddr returns the address of a member, or "" if there is no such member.
+func (s *survey) memberAddr(id string) string {
 	for _, m := range s.members {
 		if m.ID == id {
 			return m.Addr
@@ -224,25 +235,28 @@ func (s *survey) addrOf(id string) string {
 	return ""
 }
 
-// places joins names of members with the addresses at which they are to be, unless those have the names in them.
-func (s *survey) places(ids []string) string {
+// listWithAddrs lists members as in "a at 10.0.0.1:8900 and b". It leaves out an address whose host
+// name is the member's ID, or begins with that ID and a dot.
+func (s *survey) listWithAddrs(ids []string) string {
 	var all []string
 	for _, id := range ids {
-		if host, _, err := net.SplitHostPort(s.addrOf(id)); err == nil && host != id && !strings.HasPrefix(host, id+".") {
-			id += " at " + s.addrOf(id)
+		host, _, err := net.SplitHostPort(s.memberAddr(id))
+		if err == nil && host != id && !strings.HasPrefix(host, id+".") {
+			id += " at " + s.memberAddr(id)
 		}
 		all = append(all, id)
 	}
-	return list(all)
+	return joinNames(all)
 }
 
-// answersAs reports whether the member with this ID answers.
-func (s *survey) answersAs(id string) bool {
+// memberAnswers reports whether the member with this ID answers.
+func (s *survey) memberAnswers(id string) bool {
 	return slices.ContainsFunc(s.members, func(m member) bool { return m.ID == id && m.Answers })
 }
 
-// waits gives a fresh node that wants the place of the member id, as the leader tells it, or as it answers itself.
-func (s *survey) waits(id string) (chubby.FreshNode, bool) {
+// freshNodeWithID returns the fresh node (a node in no cell yet) that has this ID. It prefers what
+// the cell leader reports about the node to the node's own answer.
+func (s *survey) freshNodeWithID(id string) (chubby.FreshNode, bool) {
 	if s.leader != nil {
 		for _, f := range s.leader.Fresh {
 			if f.ID == id {
@@ -250,7 +264,7 @@ func (s *survey) waits(id string) (chubby.FreshNode, bool) {
 			}
 		}
 	}
-	for _, n := range s.fresh {
+	for _, n := range s.freshNodes {
 		if n.ID == id {
 			return chubby.FreshNode{ID: id}, true
 		}
@@ -258,49 +272,47 @@ func (s *survey) waits(id string) (chubby.FreshNode, bool) {
 	return chubby.FreshNode{}, false
 }
 
-// state says how the cell is.
-func (s *survey) state(found []Finding) (State, string) {
-	cell := "cell " + Plain(s.name) + ": "
-	all, answer := s.voters()
-	most := all/2 + 1
-	count := plural(answer, "voter answers", "voters answer")
-	if all > 1 || answer != 1 {
-		count = number(answer) + " of " + plural(all, "voter answers", "voters answer")
+// summarizeState returns the State of the cell and the one-line summary.
+func (s *survey) summarizeState(found []Finding) (State, string) {
+	if len(s.nodes) == 0 {
+		return s.summarizeWithoutMembers()
 	}
-	_, lacks, _ := s.widow()
+	cell := "cell " + Plain(s.cellName) + ": "
+	all, answering := s.countVoters()
+	majority := all/2 + 1
+	count := countWithNoun(answering, "voter answers", "voters answer")
+	if all > 1 || answering != 1 {
+		count = formatCount(answering) + " of " + countWithNoun(all, "voter answers", "voters answer")
+	}
+	_, obstacle, _ := s.findLoneSurvivor()
+	// A node that has just joined knows the cell leader, but not yet the members.
+	justJoined := len(s.members) == 0 && s.leaderID != ""
 	switch {
-	case len(s.nodes) == 0 && len(s.fresh) > 0:
-		return Waiting, cell + plural(len(s.fresh), "node answers, and is", "nodes answer, and are") + " in no cell yet"
-	case len(s.nodes) == 0 && !slices.ContainsFunc(s.failed, func(p chubby.Probed) bool { return !errors.Is(p.Err, chubby.ErrConflict) }) && len(s.failed) > 0:
-		return Partial, plural(len(s.failed), "node answers", "nodes answer") + " with an older release, which does not tell how the cell is"
-	case len(s.nodes) == 0:
-		if !slices.ContainsFunc(s.failed, func(p chubby.Probed) bool { return !answered(p.Err) }) {
-			return Unreachable, "nodes refuse this command at " + plural(len(s.failed), "address", "addresses")
-		}
-		return Unreachable, "no node answers at " + plural(len(s.failed), "address", "addresses")
-	case s.alone(), len(s.members) == 0 && s.leaderID != "": // who has just been taken in does not know the members yet
+	case s.onlyOneFollowerAnswered(), justJoined:
 		return Partial, cell + "this is what " + Plain(s.nodes[0].ID) + " knows; nobody else answered here"
-	case s.leaderID == "" && lacks != "":
-		return NoMajority, cell + count + ", and " + lacks
-	case s.leaderID == "" && answer < most:
-		return NoMajority, cell + count + ", " + number(most) + " are needed"
+	case s.leaderID == "" && obstacle != "":
+		return NoMajority, cell + count + ", and " + obstacle
+	case s.leaderID == "" && answering < majority:
+		return NoMajority, cell + count + ", " + formatCount(majority) + " are needed"
 	case s.leaderID == "":
 		return NoLeader, cell + count + ", and they have elected nobody"
 	}
-	if w := s.witness(); all >= 2 && w.votes {
-		if all == 2 && w.spares { // it votes as a third node would
-			answer++
+	if w := s.summarizeWitness(); all >= 2 && w.hasVote {
+		if all == 2 && w.toleratesNodeFailure { // the witness counts like a third voter that answers
+			answering++
 		}
-		all++ // beside more nodes it is about to go, and raises the majority until then
-		most = all/2 + 1
+		// With more than two nodes the witness is about to be removed. Until then it still counts
+		// towards the size of the majority.
+		all++
+		majority = all/2 + 1
 	}
 	spare := "none more may fail"
-	switch left := answer - most; {
+	switch left := answering - majority; {
 	case left == 1:
 		spare = "one may fail"
 	case left > 1:
-		spare = number(left) + " may fail"
-	case answer == all:
+		spare = formatCount(left) + " may fail"
+	case answering == all:
 		spare = "none may fail"
 	}
 	if i := slices.IndexFunc(found, func(f Finding) bool { return f.Kind == Refused }); i >= 0 {
@@ -311,4 +323,26 @@ func (s *survey) state(found []Finding) (State, string) {
 		state = Degraded
 	}
 	return state, cell + count + ", " + spare
+}
+
+// summarizeWithoutMembers returns the State and the summary if no member of a cell gave its status.
+func (s *survey) summarizeWithoutMembers() (State, string) {
+	if len(s.freshNodes) > 0 {
+		nodes := countWithNoun(len(s.freshNodes), "node answers, and is", "nodes answer, and are")
+		return Waiting, "cell " + Plain(s.cellName) + ": " + nodes + " in no cell yet"
+	}
+	allOlder, allRefuse := true, true
+	for _, p := range s.failedProbes {
+		allOlder = allOlder && errors.Is(p.Err, chubby.ErrConflict)
+		allRefuse = allRefuse && isRefusalByNode(p.Err)
+	}
+	failed := len(s.failedProbes)
+	switch {
+	case allOlder && failed > 0:
+		nodes := countWithNoun(failed, "node answers", "nodes answer")
+		return Partial, nodes + " with an older release, which does not tell how the cell is"
+	case allRefuse:
+		return Unreachable, "nodes refuse this command at " + countWithNoun(failed, "address", "addresses")
+	}
+	return Unreachable, "no node answers at " + countWithNoun(failed, "address", "addresses")
 }

@@ -9,8 +9,8 @@ import (
 	"unicode/utf8"
 )
 
-// Plain makes text of others safe to show on a terminal or a page: what would move the cursor, change colours, break the line or
-// turn the writing round is written as Go writes it in strings.
+// Plain makes untrusted text safe to show on a terminal or a page. It escapes, as in a Go string,
+// characters that would move the cursor, change colours, break the line or reverse the text.
 func Plain(s string) string {
 	harmless := func(r rune) bool { return r != utf8.RuneError && unicode.IsPrint(r) }
 	if strings.IndexFunc(s, func(r rune) bool { return !harmless(r) }) < 0 {
@@ -30,7 +30,8 @@ func Plain(s string) string {
 	return b.String()
 }
 
-// Quote gives words as a POSIX shell takes them, and as can be shown: as they are where that is possible, else in quotes.
+// Quote joins words into a line for a POSIX shell that is also safe to show. It quotes only the
+// words that need it.
 func Quote(words ...string) string {
 	var b strings.Builder
 	for i, w := range words {
@@ -38,7 +39,7 @@ func Quote(words ...string) string {
 			b.WriteByte(' ')
 		}
 		switch {
-		case w != "" && strings.IndexFunc(w, special) < 0:
+		case w != "" && strings.IndexFunc(w, isShellSpecial) < 0:
 			b.WriteString(w)
 		case Plain(w) == w:
 			b.WriteString("'" + strings.ReplaceAll(w, "'", `'\''`) + "'")
@@ -57,17 +58,18 @@ func Quote(words ...string) string {
 	return b.String()
 }
 
-// special reports whether a shell might take a character for something else than itself.
-func special(r rune) bool {
-	return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("_@%+=:,./-", r))
+// isShellSpecial reports whether a shell might give r a special meaning.
+func isShellSpecial(r rune) bool {
+	isAlphanumeric := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9'
+	return !isAlphanumeric && !strings.ContainsRune("_@%+=:,./-", r)
 }
 
-// command gives a command line with words of users at its end.
-func (v View) command(name string, args ...string) string {
+// commandLine returns the shell command that runs the subcommand name with args, which it quotes.
+func (v View) commandLine(name string, args ...string) string {
 	line := v.Command + " " + name
 	for _, a := range args {
 		if strings.HasPrefix(a, "-") {
-			line += " --" // or it would be a flag
+			line += " --" // otherwise the argument would be parsed as a flag
 			break
 		}
 	}
@@ -77,34 +79,35 @@ func (v View) command(name string, args ...string) string {
 	return line
 }
 
-// span gives a time as people say it, in its two greatest units.
-func span(d time.Duration) string {
+// formatDuration formats d in its two largest units, such as 3m20s.
+func formatDuration(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {
 	case d < time.Second:
 		return fmt.Sprint(max(d, 0).Milliseconds(), " ms")
 	case d < time.Minute:
-		return pair(0, "", int64(d/time.Second), "s")
+		return formatTwoUnits(0, "", int64(d/time.Second), "s")
 	case d < time.Hour:
-		return pair(int64(d/time.Minute), "m", int64(d%time.Minute/time.Second), "s")
+		return formatTwoUnits(int64(d/time.Minute), "m", int64(d%time.Minute/time.Second), "s")
 	case d < day:
-		return pair(int64(d/time.Hour), "h", int64(d%time.Hour/time.Minute), "m")
+		return formatTwoUnits(int64(d/time.Hour), "h", int64(d%time.Hour/time.Minute), "m")
 	}
-	return pair(int64(d/day), "d", int64(d%day/time.Hour), "h")
+	return formatTwoUnits(int64(d/day), "d", int64(d%day/time.Hour), "h")
 }
 
-func pair(a int64, x string, b int64, y string) string {
+// formatTwoUnits formats an amount such as 3m20s, and leaves out a part that is zero.
+func formatTwoUnits(major int64, majorUnit string, minor int64, minorUnit string) string {
 	switch {
-	case a == 0:
-		return fmt.Sprint(b, y)
-	case b == 0:
-		return fmt.Sprint(a, x)
+	case major == 0:
+		return fmt.Sprint(minor, minorUnit)
+	case minor == 0:
+		return fmt.Sprint(major, majorUnit)
 	}
-	return fmt.Sprint(a, x, b, y)
+	return fmt.Sprint(major, majorUnit, minor, minorUnit)
 }
 
-// size gives a number of bytes.
-func size(n int64) string {
+// formatBytes formats a number of bytes with a decimal unit, such as "1.5 MB".
+func formatBytes(n int64) string {
 	units := []string{"kB", "MB", "GB", "TB", "PB", "EB"}
 	if n < 1000 {
 		return fmt.Sprintf("%d bytes", n)
@@ -119,17 +122,18 @@ func size(n int64) string {
 	return fmt.Sprintf("%.0f %s", f, units[i])
 }
 
-func number(n int) string { return strconv.Itoa(n) }
+func formatCount(n int) string { return strconv.Itoa(n) }
 
-func plural(n int, one, many string) string {
+// countWithNoun returns n followed by the singular or the plural, such as "1 lock" or "2 locks".
+func countWithNoun(n int, one, many string) string {
 	if n == 1 {
 		return "1 " + one
 	}
-	return number(n) + " " + many
+	return formatCount(n) + " " + many
 }
 
-// list joins names as a sentence does.
-func list(names []string) string {
+// joinNames escapes names and joins them as in "a, b and c".
+func joinNames(names []string) string {
 	var b strings.Builder
 	for i, name := range names {
 		switch {
@@ -144,8 +148,8 @@ func list(names []string) string {
 	return b.String()
 }
 
-// verb gives the form that belongs to a list.
-func verb(names []string, one, many string) string {
+// singularOrPlural returns one if there is exactly one name, and otherwise many.
+func singularOrPlural(names []string, one, many string) string {
 	if len(names) == 1 {
 		return one
 	}
