@@ -5,8 +5,8 @@ type Death int32
 
 const (
 	Alive      Death = iota
-	Killed           // its machine runs on, and the kernel closes its lifelines
-	PoweredOff       // with its machine, which proves nothing
+	Killed           // the process died, and the kernel closes its lifelines
+	PoweredOff       // the machine died too, so nothing proves the death to others
 )
 
 // Mortal is a Network whose process can end. After that, Close of a dialled Client leaves its

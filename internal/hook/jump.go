@@ -7,7 +7,8 @@ import (
 	"github.com/chubbygo/chubby/internal/base/clock"
 )
 
-// JumpClock is the clock of a bubble that can jump ahead of it. Its timers do not jump.
+// JumpClock wraps the clock of a synctest bubble, and lets a test move its readings ahead. Its
+// timers do not jump.
 type JumpClock struct {
 	clock.Clock
 	mu    sync.Mutex
@@ -25,14 +26,14 @@ func (c *JumpClock) Boot() time.Duration {
 
 func (c *JumpClock) Mono() time.Duration { return c.Boot() }
 
-// Jump has the clock jump ahead.
+// Jump moves the clock ahead by d.
 func (c *JumpClock) Jump(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.ahead += d
 }
 
-// JumpAfterReading makes the clock jump as soon as somebody has read it.
+// JumpAfterReading moves the clock ahead by d right after its next reading.
 func (c *JumpClock) JumpAfterReading(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

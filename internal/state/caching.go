@@ -16,7 +16,7 @@ func (s *State) Caches(session uint64, principal string, least uint64) bool {
 // whether it leaves them behind is decided when the command is executed, and others may have deleted some by then.
 func (s *State) Belongings(session uint64) []string {
 	key := key64(session)
-	if s.ownings(key, stepMax) > stepMax {
+	if s.countOwned(key, stepMax) > stepMax {
 		return []string{"/"}
 	}
 	var paths []string

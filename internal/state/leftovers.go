@@ -6,29 +6,34 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// How a session with very many ephemeral entries ends. While one command is executed the whole cell stands still, so no
-// command may take longer the more a session has. The end of a session frees all its locks and places in queues at once.
-// Its ephemeral entries and handles go with it too, if they are few. Of a session that has many, all of them stay behind as
-// leftovers, which go in steps that the cell leader proposes (ClearLeftovers).
+// This file ends sessions that have very many ephemeral entries. The whole cell waits while a
+// command is executed, so the time of a command must not grow with the size of a session. The end
+// of a session frees all its locks and places in queues at once. It also removes the session's
+// ephemeral entries and handles, if they are few. If they are many, all of them remain as
+// leftovers. The cell leader then removes the leftovers in steps (ClearLeftovers).
 //
-// Until its turn comes a leftover is there like any other entry, as if its session had lived a moment longer: it can be
-// read, it is listed and counted, and its Deleted event is yet to come. But nobody may write into what is about to vanish,
-// and nobody who knows that the session has ended, because he got its lock, may find its entry in his way. So a command
-// that can change what is at a path removes what is left over there before anything else, and finds it gone.
+// Until it is removed, a leftover is an ordinary entry, as if its session had lived a moment
+// longer: it can be read, it is listed and counted, and its Deleted event has not been sent. But no
+// client may write into an entry that is about to vanish. And a client that got the lock of the
+// ended session must not find that session's entry in its way. So a command that can change a path
+// first removes the leftovers at that path.
 //
-// What a command does to leftovers lies within what it Writes, so the client cache needs to know nothing of them: whoever
-// caches one has dropped it before the command is proposed.
+// A command removes leftovers only at the paths that Command.Writes reports. So client caches need
+// not know about leftovers: they have dropped these paths before the command is proposed.
 //
-// Which sessions have left something follows from the entries and handles, whose session does not live.
+// The set of sessions with leftovers can be derived from the state: their entries or handles exist,
+// and the sessions do not.
 
-// stepMax is how many ephemeral entries and handles one command removes: with their sessions, or as leftovers.
+// stepMax is the most ephemeral entries and handles that one command removes, either with their
+// sessions or as leftovers.
 const stepMax = 1000
 
-// stepBytes bounds the paths that one ClearLeftovers names.
+// stepBytes limits the total length of the paths in one ClearLeftovers or PassTime command.
 const stepBytes = 256 << 10
 
-// ownings counts the ephemeral entries and handles of a session, by its key; what is above limit is limit and one.
-func (s *State) ownings(key string, limit int) int {
+// countOwned counts the ephemeral entries and handles of the session with the given key. It stops
+// counting at limit+1.
+func (s *State) countOwned(key string, limit int) int {
 	n := 0
 	s.ephemerals.prefix(key, func(string, string) bool {
 		n++
@@ -43,7 +48,8 @@ func (s *State) ownings(key string, limit int) int {
 	return n
 }
 
-// Leftovers gives the paths of the next leftovers for a ClearLeftovers, or nil.
+// Leftovers returns the paths for the next ClearLeftovers command, or nil if there are no
+// leftovers.
 func (s *State) Leftovers() []string {
 	var paths []string
 	size := 0
@@ -69,8 +75,9 @@ func (s *State) Leftovers() []string {
 	return slices.Compact(paths)
 }
 
-// Together tells how many of the sessions, from the first on, one command may end: several as long as they have few locks
-// and places in queues, and always one.
+// Together returns how many of the sessions, from the first on, one command may end. It takes
+// sessions as long as their locks and places in queues total at most stepMax, and always takes the
+// first.
 func (s *State) Together(ids []uint64) int {
 	n := 0
 	for i, id := range ids {
@@ -89,11 +96,13 @@ func (m *Machine) clearLeftovers(c *command.Command) command.Result {
 	if m.w.level < levelSteps {
 		return refuse(command.BadCommand)
 	}
-	return command.Result{} // execute has removed what is left over at the paths that the command touches
+	// Machine.execute has already removed the leftovers at the command's paths.
+	return command.Result{}
 }
 
-// reap removes what sessions that have ended left at path: their handles, and the entry, if nothing else keeps it.
-func (m *Machine) reap(path string) {
+// removeLeftovers removes the handles that ended sessions left at path, and then the ephemeral
+// entry there if nothing else keeps it.
+func (m *Machine) removeLeftovers(path string) {
 	e := m.w.entry(path)
 	if e == nil || !e.ephemeral {
 		return
@@ -114,18 +123,19 @@ func (m *Machine) reap(path string) {
 	m.dropEphemerals([]*entry{e})
 }
 
-// disown notes that a session has the entry at path no longer.
-func (m *Machine) disown(session uint64, path string) {
+// disownEntry records that the session no longer owns the ephemeral entry at path.
+func (m *Machine) disownEntry(session uint64, path string) {
 	m.w.ephemerals.delete(key64(session) + path)
-	m.left(session)
+	m.forgetIfNoLeftovers(session)
 }
 
-// left notes that a session has less than before: one that has ended may have nothing left.
-func (m *Machine) left(session uint64) {
+// forgetIfNoLeftovers removes an ended session from State.leaving once its last ephemeral entry and
+// handle are gone.
+func (m *Machine) forgetIfNoLeftovers(session uint64) {
 	if m.w.leaving.len() == 0 {
 		return
 	}
-	if key := key64(session); m.w.leaving.has(key) && m.w.ownings(key, 0) == 0 {
+	if key := key64(session); m.w.leaving.has(key) && m.w.countOwned(key, 0) == 0 {
 		m.w.leaving.delete(key)
 	}
 }

@@ -6,8 +6,9 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// ListsAt gives the files of the lists that count at path, a canonical one: for reading, writing and changing the names, "" where none
-// is named. The last is the directory of all lists.
+// ListsAt returns the paths of the access control lists that apply at the canonical path: for
+// reading, for writing and for changing the ACL names. A path is "" if no list is named. The last
+// element is the directory of all lists.
 func (s *State) ListsAt(path string) (files [4]string) {
 	for i, right := range []command.Right{command.RightRead, command.RightWrite, command.RightChange} {
 		for at := path; files[i] == ""; at = parentOf(at) {
@@ -25,7 +26,8 @@ func (s *State) ListsAt(path string) (files [4]string) {
 	return files
 }
 
-// Lists reports whether the contents of a list name principal, and whether they name anybody, as members of this release read them.
+// Lists reports whether the contents of an access control list name principal, and whether they
+// name anybody. It reads the list as members of this release do.
 func Lists(data []byte, principal string) (listed, anybody bool) {
-	return (&State{level: math.MaxUint32}).lists(data, principal)
+	return (&State{level: math.MaxUint32}).searchACL(data, principal)
 }

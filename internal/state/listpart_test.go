@@ -8,7 +8,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// The parts of a directory, of any size, make up the list of all of it, for whoever may read it, and end where it ends.
+// The parts of a directory, of any size, make up the list of all of it, for whoever may read it,
+// and end where it ends.
 func TestListPartsMakeList(t *testing.T) {
 	m := NewMachine(New("c", 1))
 	openSessions(t, m, 1)
@@ -57,7 +58,8 @@ func TestListPartsMakeList(t *testing.T) {
 			}
 		}
 	}
-	// With contents, a part ends before it takes more room than there is, and has one child at least.
+	// With contents, a part ends before it takes more room than there is, and has one child at
+	// least.
 	for _, room := range []int{1, 30, 1000} {
 		for _, principal := range []string{"alice", "bob"} {
 			want, _ := s.ListFor(principal, "/d")

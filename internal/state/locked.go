@@ -2,24 +2,25 @@ package state
 
 import "strings"
 
-// Locked calls f for the locks at and below top that somebody holds or waits for, in the order of their paths, until it returns false.
-// It begins behind the path after, or with the first.
+// Locked calls f for each held or awaited lock at and below top, in the order of their paths, until
+// f returns false. It skips the paths up to and including after.
 func (s *State) Locked(top, after string, f func(path string) bool) {
-	taken := func(path string, l *lock) bool { return l.holders == 0 && l.waiters == 0 || f(path) }
+	visit := func(path string, l *lock) bool { return l.holders == 0 && l.waiters == 0 || f(path) }
 	below := top + "/"
 	if top == "/" {
 		below = top
-	} else if l, ok := s.locks.get(top); ok && after < top && !taken(top, l) {
+	} else if l, ok := s.locks.get(top); ok && after < top && !visit(top, l) {
 		return
 	}
 	from := below
 	if after >= below {
-		from = after + "\x00" // no path has a NUL, so nothing lies between the two
+		from = after + "\x00" // the next possible key, since no path has a NUL
 	}
-	s.locks.ascend(from, func(path string, l *lock) bool { return strings.HasPrefix(path, below) && taken(path, l) })
+	s.locks.ascend(from, func(path string, l *lock) bool { return strings.HasPrefix(path, below) && visit(path, l) })
 }
 
-// Ahead gives how many wait for the lock at path before the call that session made with seq; all of them if that does not wait.
+// Ahead returns how many calls wait for the lock at path ahead of the session's call with the
+// number seq. If that call does not wait, it returns the number of all waiters.
 func (s *State) Ahead(path string, session, seq uint64) int {
 	l, ok := s.locks.get(path)
 	if !ok {

@@ -10,8 +10,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// Goal: Locked gives what a walk over everything gives, in the same order, from any place on. Method: random locks with names that
-// sort in unfortunate ways.
+// Goal: Locked gives what a walk over everything gives, in the same order, from any place on.
+// Method: random locks with names that sort in unfortunate ways.
 func TestLocked(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	m := NewMachine(New("c", 1))

@@ -16,7 +16,7 @@ func AppendMarks(b []byte, list []Mark) []byte {
 	return b
 }
 
-// ParseMarks decodes what AppendMarks gave.
+// ParseMarks decodes the output of AppendMarks.
 func ParseMarks(b []byte) ([]Mark, error) {
 	if len(b)%markBytes != 0 {
 		return nil, fmt.Errorf("marks of %d bytes", len(b))

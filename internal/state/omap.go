@@ -11,7 +11,7 @@ import (
 type omap[V any] struct {
 	tree[V]
 	dirty bool // written since the last publish
-	at    *V   // what reach gave, while it is good
+	at    *V   // what valuePointer gave, while it is good
 }
 
 func (o *omap[V]) len() int                   { return o.count }

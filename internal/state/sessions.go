@@ -125,7 +125,7 @@ func (m *Machine) endSessions(ids []uint64, lost bool, room int) {
 			m.drop(o, lost)
 			paths = append(paths, o.path)
 		}
-		if n := m.w.ownings(key, room); n > room {
+		if n := m.w.countOwned(key, room); n > room {
 			m.w.leaving.set(key, struct{}{})
 		} else {
 			room -= n
@@ -141,7 +141,7 @@ func (m *Machine) endSessions(ids []uint64, lost bool, room int) {
 	paths = slices.Compact(paths)
 	if m.w.leaving.len() > 0 {
 		for _, path := range paths {
-			m.reap(path)
+			m.removeLeftovers(path)
 		}
 	}
 	for _, path := range paths {
@@ -184,7 +184,7 @@ func (m *Machine) dropEphemerals(entries []*entry) {
 		default:
 			n := *e
 			n.bound, n.revision = 0, m.now
-			m.disown(e.owner(), e.path)
+			m.disownEntry(e.owner(), e.path)
 			m.put(e, &n)
 		}
 	}

@@ -9,58 +9,71 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// Survey is who holds what, for somebody who looks at the whole cell.
+// Survey is an overview of the held and awaited locks of the whole cell.
 type Survey struct {
-	Locks                   []Standing // those that are waited for, the longest wait first; then elections, then the others, by path
-	Waited, Elections, Held int        // how many there are of each
+	// Locks has the awaited locks first, by the longest wait. Elections follow, and then the other
+	// locks, both by path.
+	Locks []Standing
+	// Waited, Elections and Held count the locks of these three groups, including those left out of
+	// Locks.
+	Waited, Elections, Held int
 }
 
-// Standing is how one lock stands.
+// Standing describes one lock in a Survey.
 type Standing struct {
 	Path     string
-	LockView        // Holders has the first of them
-	All      int    // holders
-	Election bool   // who holds it leads: the lock has a file that was written with the grant or since, or is to be
-	First    uint64 // revision of the Lock command that waits longest; 0 = nobody waits
+	LockView     // its Holders has only the first few holders
+	All      int // number of all holders
+	// Election is true if the holder is a leader: the lock's file was written at or after the
+	// grant, or the first waiter will write it.
+	Election bool
+	First    uint64 // revision of the oldest waiting Lock command; 0 if nobody waits
 }
 
-// A Survey has so many locks at most. Each election stands there for ever and has somebody who waits, so they have a part of their own.
+// These constants limit the size of a Survey. Elections have their own limit, because they last for
+// ever and always have waiters, so they would crowd out the other locks.
 const (
-	surveyMost      = 100
-	surveyElections = 30
-	surveyHeld      = 20 // unless they were searched for
-	surveyHolders   = 3
+	surveyLocksMax     = 100 // locks of all kinds
+	surveyElectionsMax = 30
+	surveyHeldMax      = 20 // locks without waiters; a search may return more
+	surveyHoldersMax   = 3  // holders shown for each lock
 )
 
-// Survey looks for locks that somebody holds or waits for. Their path, or the name of a holder, has the words of search, in small or
-// capital letters. Once there are access control lists, it gives only those that everybody may read.
+// Survey returns the held or awaited locks whose path, or the name of one of whose holders,
+// contains search, ignoring case. If access control lists are in use, it returns only locks that
+// everybody may read.
 //
-// It looks at each lock: with 100,000 of them it takes some 50 ms.
+// It visits every lock, which takes some 50 ms for 100,000 locks.
 func (s *State) Survey(search string) Survey {
 	search = strings.ToLower(search)
-	waited, elections, held := group{most: surveyMost}, group{most: surveyElections}, group{most: surveyHeld}
+	waited := surveyGroup{limit: surveyLocksMax}
+	elections := surveyGroup{limit: surveyElectionsMax}
+	held := surveyGroup{limit: surveyHeldMax}
 	if search != "" {
-		held.most = surveyMost
+		held.limit = surveyLocksMax
 	}
-	list, may := "", false // of the last lock: neighbours mostly have the same
+	list, readable := "", false // the previous lock's read list and its verdict; neighbours often share it
 	s.locks.all(func(path string, l *lock) bool {
-		if l.holders == 0 && l.waiters == 0 || search != "" && !strings.Contains(strings.ToLower(path), search) && !s.heldBy(path, search) {
+		if l.holders == 0 && l.waiters == 0 {
+			return true
+		}
+		if search != "" && !strings.Contains(strings.ToLower(path), search) && !s.hasHolderNamed(path, search) {
 			return true
 		}
 		if s.guarded {
 			if name := s.reader(path); name != list {
 				list = name
-				may, _ = s.listed(name, everybody)
+				readable, _ = s.listed(name, everybody)
 			}
-			if !may {
+			if !readable {
 				return true
 			}
 		}
-		c := candidate{path: path, lock: l}
+		c := surveyCandidate{path: path, lock: l}
 		publishes := false
 		if l.waiters > 0 {
 			o, _ := s.waiters.first(path + "\x00")
-			c.first, publishes = o.ticket, o.publish
+			c.oldestWaiter, publishes = o.ticket, o.publish
 		}
 		switch e := s.find(path); {
 		case publishes, l.mode == fence.Exclusive && e != nil && !e.dir && e.generation >= l.generation:
@@ -73,18 +86,20 @@ func (s *State) Survey(search string) Survey {
 		}
 		return true
 	})
-	waited.sort()
-	v := Survey{Waited: waited.all, Elections: elections.all, Held: held.all}
-	for _, c := range slices.Concat(waited.list[:min(len(waited.list), surveyMost-len(elections.list))], elections.list, held.list) {
-		if len(v.Locks) < surveyMost {
-			v.Locks = append(v.Locks, s.standing(c))
+	waited.sortAndTrim()
+	v := Survey{Waited: waited.total, Elections: elections.total, Held: held.total}
+	waitedShown := min(len(waited.list), surveyLocksMax-len(elections.list))
+	for _, c := range slices.Concat(waited.list[:waitedShown], elections.list, held.list) {
+		if len(v.Locks) < surveyLocksMax {
+			v.Locks = append(v.Locks, s.describeLock(c))
 		}
 	}
 	return v
 }
 
-// heldBy reports whether the name of a holder has the words of search.
-func (s *State) heldBy(path, search string) (found bool) {
+// hasHolderNamed reports whether the lock at path has a holder whose session name, in lower case,
+// contains search.
+func (s *State) hasHolderNamed(path, search string) (found bool) {
 	s.holders.prefix(path+"\x00", func(_ string, o *owner) bool {
 		v, ok := s.sessions.get(key64(o.session))
 		found = ok && strings.Contains(strings.ToLower(v.name), search)
@@ -93,9 +108,9 @@ func (s *State) heldBy(path, search string) (found bool) {
 	return found
 }
 
-func (s *State) standing(c candidate) Standing {
+func (s *State) describeLock(c surveyCandidate) Standing {
 	l := c.lock
-	v := Standing{Path: c.path, All: l.holders, Election: c.election, First: c.first}
+	v := Standing{Path: c.path, All: l.holders, Election: c.election, First: c.oldestWaiter}
 	v.Mode, v.Generation, v.Waiters, v.Delayed = l.mode, l.generation, l.waiters, l.shut()
 	s.holders.prefix(c.path+"\x00", func(_ string, o *owner) bool {
 		h := Holder{Session: o.session, Seq: o.seq, Since: o.since, Hold: o.hold}
@@ -103,15 +118,15 @@ func (s *State) standing(c candidate) Standing {
 			h.Name = session.name
 		}
 		v.Holders = append(v.Holders, h)
-		return len(v.Holders) < surveyHolders
+		return len(v.Holders) < surveyHoldersMax
 	})
 	return v
 }
 
-// Public reports whether everybody may read what is at path, a canonical one.
+// Public reports whether everybody may read the entry at the canonical path.
 func (s *State) Public(path string) bool { return s.Allowed(everybody, path, command.RightRead) }
 
-// PublicEvent reports whether everybody may be told of e; see MayHear.
+// PublicEvent reports whether everybody may receive the event e; see MayHear.
 func (s *State) PublicEvent(e *Event) bool { return s.MayHear(everybody, e) }
 
 // ChangesLists reports whether e may change who can read entries that exist.
@@ -119,32 +134,33 @@ func (e *Event) ChangesLists() bool {
 	return e.Kind == ACLChanged || strings.HasPrefix(e.Path, aclDir+"/")
 }
 
-// candidate is a lock that may come into a Survey.
-type candidate struct {
-	path     string
-	lock     *lock
-	first    uint64
-	election bool
+// surveyCandidate is a lock that may be included in a Survey.
+type surveyCandidate struct {
+	path         string
+	lock         *lock
+	oldestWaiter uint64 // revision of the oldest waiting Lock command; 0 if nobody waits
+	election     bool
 }
 
-// group has those that wait longest, or else come first.
-type group struct {
-	list      []candidate
-	all, most int
+// surveyGroup collects the locks of one group of a Survey, up to a limit. It keeps the awaited
+// locks with the oldest waiters, and of other locks the first that it is given.
+type surveyGroup struct {
+	list         []surveyCandidate
+	total, limit int
 }
 
-func (g *group) add(c candidate) {
-	g.all++
+func (g *surveyGroup) add(c surveyCandidate) {
+	g.total++
 	switch {
-	case len(g.list) < g.most, c.first > 0 && !c.election:
+	case len(g.list) < g.limit, c.oldestWaiter > 0 && !c.election:
 		g.list = append(g.list, c)
 	}
-	if len(g.list) > 10*g.most {
-		g.sort()
+	if len(g.list) > 10*g.limit {
+		g.sortAndTrim()
 	}
 }
 
-func (g *group) sort() {
-	slices.SortFunc(g.list, func(a, b candidate) int { return cmp.Compare(a.first, b.first) })
-	g.list = g.list[:min(len(g.list), g.most)]
+func (g *surveyGroup) sortAndTrim() {
+	slices.SortFunc(g.list, func(a, b surveyCandidate) int { return cmp.Compare(a.oldestWaiter, b.oldestWaiter) })
+	g.list = g.list[:min(len(g.list), g.limit)]
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// crowd is a state with many locks, of which some are waited for: the higher the number, the longer.
+// crowd is a state with many locks, of which some are waited for: the higher the number, the
+// longer.
 func crowd(t testing.TB, locks int) *Machine {
 	m := NewMachine(New("c", 1))
 	for id := range uint64(3) {
@@ -33,18 +34,19 @@ func crowd(t testing.TB, locks int) *Machine {
 	return m
 }
 
-// Of many locks those come that somebody waits for, the longest wait first; whoever stands by in an election does not wait.
+// Of many locks those come that somebody waits for, the longest wait first; whoever stands by in an
+// election does not wait.
 func TestSurvey(t *testing.T) {
 	m := crowd(t, 1000)
 	root, _ := m.Publish()
 	v := root.Survey("")
-	if v.Waited != 199 || v.Elections != 40 || v.Held != 801 || len(v.Locks) != surveyMost {
+	if v.Waited != 199 || v.Elections != 40 || v.Held != 801 || len(v.Locks) != surveyLocksMax {
 		t.Fatalf("%d waited, %d elections, %d held; %d shown", v.Waited, v.Elections, v.Held, len(v.Locks))
 	}
 	for i, l := range v.Locks {
 		want := fmt.Sprintf("/jobs/%06d", 999-i)
-		if i >= surveyMost-surveyElections {
-			want = fmt.Sprintf("/Leader/%02d", i-surveyMost+surveyElections)
+		if i >= surveyLocksMax-surveyElectionsMax {
+			want = fmt.Sprintf("/Leader/%02d", i-surveyLocksMax+surveyElectionsMax)
 		}
 		if l.Path != want || l.Election == (l.First > 0) || len(l.Holders) != 1 || l.All != 1 {
 			t.Fatalf("%d: %+v, want %s", i, l, want)
@@ -52,7 +54,7 @@ func TestSurvey(t *testing.T) {
 	}
 	for search, n := range map[string]int{"leader/3": 10, "JOBS/00000": 10, "s1": 1000, "nothing": 0} {
 		v := root.Survey(search)
-		if got := v.Waited + v.Elections + v.Held; got != n || len(v.Locks) != min(n, surveyMost) {
+		if got := v.Waited + v.Elections + v.Held; got != n || len(v.Locks) != min(n, surveyLocksMax) {
 			t.Errorf("%q: %d found, %d shown, want %d", search, got, len(v.Locks), n)
 		}
 	}

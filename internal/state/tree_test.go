@@ -7,8 +7,9 @@ import (
 	"testing"
 )
 
-// Goal: a tree is a sorted map, and what was frozen stays. Method: writers that go on from each other's trees at random set and
-// delete beside a Go map each; all trees that were ever frozen are compared in the end.
+// Goal: a tree is a sorted map, and what was frozen stays. Method: writers that go on from each
+// other's trees at random set and delete beside a Go map each; all trees that were ever frozen are
+// compared in the end.
 func TestTree(t *testing.T) {
 	type writer struct {
 		tree tree[int]
@@ -36,7 +37,7 @@ func TestTree(t *testing.T) {
 					w.want[key] = i
 				}
 			case n < 10: // in place
-				at := w.tree.reach([]byte(key))
+				at := w.tree.valuePointer([]byte(key))
 				if (at != nil) != (w.want[key] > 0) {
 					t.Fatalf("%s is at %p, want %d", key, at, w.want[key])
 				}
@@ -94,7 +95,7 @@ func sameTree(t *testing.T, tree *tree[int], want map[string]int) {
 // form looks at what keeps a tree low and its memory free, and gives its height.
 func form(t *testing.T, n *node[int]) int {
 	t.Helper()
-	if len(n.keys) == 0 || len(n.keys) > fan {
+	if len(n.keys) == 0 || len(n.keys) > fanout {
 		t.Fatalf("a node of %d keys", len(n.keys))
 	}
 	for _, key := range n.keys[len(n.keys):cap(n.keys)] {
@@ -102,14 +103,14 @@ func form(t *testing.T, n *node[int]) int {
 			t.Fatalf("%q stays", key)
 		}
 	}
-	if n.kids != nil && len(n.keys) < fan && n.kids[len(n.keys)] != nil {
+	if n.children != nil && len(n.keys) < fanout && n.children[len(n.keys)] != nil {
 		t.Fatal("a kid stays")
 	}
-	if n.kids == nil {
+	if n.children == nil {
 		return 1
 	}
-	height := form(t, n.kids[0])
-	for _, kid := range n.kids[1:len(n.keys)] {
+	height := form(t, n.children[0])
+	for _, kid := range n.children[1:len(n.keys)] {
 		if h := form(t, kid); h != height {
 			t.Fatalf("leaves at heights %d and %d", height, h)
 		}

@@ -2,60 +2,67 @@ package state
 
 import "slices"
 
-// answerWindow is the answers that a session has not acknowledged.
+// answerWindow holds the answers to a session's commands that the client has not acknowledged.
 //
-// It is copied in each batch that a session has commands in, and the copies share their memory: what is written is written
-// behind all that a published copy can see. That holds as long as only one writer goes on from a copy, see session.clone.
+// The window is copied in each batch that has commands of its session, and the copies share their
+// arrays. New answers are written only beyond the part that a published copy can see. This is safe
+// as long as only one writer continues from a copy; see session.clone.
 type answerWindow struct {
 	acked   uint64   // commands below this sequence have been answered and acknowledged
-	answers []answer // to commands from acked on, by sequence
-	bytes   int      // of these answers
+	answers []answer // answers to the commands from acked on, sorted by sequence number
+	bytes   int      // total size of the encoded answers
 
-	shared int    // answers[:shared] may be seen by readers
-	dead   int    // bytes of answers that were acknowledged, and that the array of answers still refers to
-	room   []byte // where small answers are; what has been written there stays
+	shared     int    // answers[:shared] may be seen by readers
+	ackedBytes int    // bytes of acknowledged answers that the array still keeps alive
+	buffer     []byte // append-only buffer that holds the bytes of small answers
 }
 
-// answer is the encoded result of a command, kept for further copies of it.
+// answer is the encoded result of a command, kept to answer duplicates of that command.
 type answer struct {
 	seq uint64
 	raw []byte
 }
 
-// batch is the identity of the commands between two publishes. It has a size so that no two have the same address.
+// batch identifies the commands between two publishes by its address. It is not empty, so that two
+// batches never share an address.
 type batch struct{ writer *writer }
 
-// writer is the identity of a Machine.
+// writer identifies a Machine by its address.
 type writer struct{ _ byte }
 
-// Both bounds of a window are checked before a command is executed, so the bytes can exceed theirs by the answer of one
-// command. They do not hold up the lowest command that is not acknowledged: while it waits, nothing above it can be
-// acknowledged and make room. Waiting Lock commands have their places in the queue, not here.
+// The limits of an answer window are checked before a command is executed, so one answer may exceed
+// the limit on bytes. The limits never block the lowest unacknowledged command: while it waits, no
+// later command can be acknowledged to make room. Waiting Lock commands are kept in the lock's
+// queue, not in the window.
 const (
-	windowMax      = 1024    // unacknowledged commands
-	windowBytesMax = 1 << 20 // bytes of encoded results
-	roomBytes      = 384     // of some ten answers
-	deadMax        = 4096    // bytes of acknowledged answers that may stay in memory, if the others are fewer
+	windowMax         = 1024    // most unacknowledged commands of a session
+	windowBytesMax    = 1 << 20 // most bytes of unacknowledged answers
+	answerBufferBytes = 384     // size of a buffer for small answers; holds about ten
+
+	// ackedBytesMax is how many bytes of acknowledged answers a window may keep alive. If the
+	// unacknowledged answers are larger, their size is the limit.
+	ackedBytesMax = 4096
 )
 
-// clone gives the session for changes in a batch.
+// clone returns a copy of the session that batch b may change.
 func (s *session) clone(b *batch) *session {
 	c := *s
 	c.batch = b
-	if c.shared = len(c.answers); s.batch == nil || s.batch.writer != b.writer {
-		c.move()
-		c.room = nil
+	c.shared = len(c.answers)
+	if s.batch == nil || s.batch.writer != b.writer {
+		c.reallocate()
+		c.buffer = nil
 	}
 	return &c
 }
 
-func (w *answerWindow) full() bool {
+func (w *answerWindow) isFull() bool {
 	return len(w.answers) >= windowMax || w.bytes >= windowBytesMax
 }
 
-func (w *answerWindow) search(seq uint64) (int, bool) {
+func (w *answerWindow) findAnswer(seq uint64) (int, bool) {
 	if n := len(w.answers); n == 0 || w.answers[n-1].seq < seq {
-		return n, false // most come in order
+		return n, false // fast path: most commands arrive in order
 	}
 	return slices.BinarySearchFunc(w.answers, seq, func(a answer, seq uint64) int {
 		switch {
@@ -68,33 +75,33 @@ func (w *answerWindow) search(seq uint64) (int, bool) {
 	})
 }
 
-// acknowledge forgets the answers below seq, which only grows.
+// acknowledge drops the answers below seq. A seq that is not above the previous one has no effect.
 func (w *answerWindow) acknowledge(seq uint64) {
 	if seq <= w.acked {
 		return
 	}
 	w.acked = seq
-	n, _ := w.search(seq)
+	n, _ := w.findAnswer(seq)
 	for _, a := range w.answers[:n] {
 		w.bytes -= len(a.raw)
-		w.dead += len(a.raw)
+		w.ackedBytes += len(a.raw)
 	}
 	w.answers, w.shared = w.answers[n:], max(0, w.shared-n)
-	if w.dead > max(deadMax, w.bytes) {
-		w.move()
+	if w.ackedBytes > max(ackedBytesMax, w.bytes) {
+		w.reallocate()
 	}
 }
 
-// remember keeps a copy of the encoded answer to seq, in place of an earlier one.
+// remember stores a copy of the encoded answer to the command seq, replacing any earlier answer.
 func (w *answerWindow) remember(seq uint64, result []byte) {
 	if seq < w.acked {
 		return
 	}
-	a := answer{seq, w.keep(result)}
+	a := answer{seq, w.copyResult(result)}
 	w.bytes += len(a.raw)
-	i, ok := w.search(seq)
+	i, ok := w.findAnswer(seq)
 	if i < w.shared || !ok && len(w.answers) == cap(w.answers) {
-		w.move()
+		w.reallocate()
 	}
 	if ok {
 		w.bytes -= len(w.answers[i].raw)
@@ -104,20 +111,21 @@ func (w *answerWindow) remember(seq uint64, result []byte) {
 	}
 }
 
-// move gives the answers an array that no reader has, with room for more.
-func (w *answerWindow) move() {
+// reallocate copies the answers into a new, larger array that no reader shares.
+func (w *answerWindow) reallocate() {
 	w.answers = append(make([]answer, 0, 2*len(w.answers)+4), w.answers...)
-	w.shared, w.dead = 0, 0
+	w.shared, w.ackedBytes = 0, 0
 }
 
-func (w *answerWindow) keep(result []byte) []byte {
-	if len(result) > roomBytes/4 {
+// copyResult returns a copy of result. Small results share a buffer, which saves allocations.
+func (w *answerWindow) copyResult(result []byte) []byte {
+	if len(result) > answerBufferBytes/4 {
 		return slices.Clone(result)
 	}
-	at := len(w.room)
-	if at+len(result) > cap(w.room) {
-		w.room, at = make([]byte, 0, roomBytes), 0
+	at := len(w.buffer)
+	if at+len(result) > cap(w.buffer) {
+		w.buffer, at = make([]byte, 0, answerBufferBytes), 0
 	}
-	w.room = append(w.room, result...)
-	return w.room[at:len(w.room):len(w.room)]
+	w.buffer = append(w.buffer, result...)
+	return w.buffer[at:len(w.buffer):len(w.buffer)]
 }

@@ -1,4 +1,5 @@
-// Package codec takes encoded bytes apart. Commands, messages and records on disk are all decoded with its Reader.
+// Package codec decodes bytes. Commands, messages and records on disk are all decoded with its
+// Reader.
 package codec
 
 import (
@@ -7,10 +8,11 @@ import (
 	"fmt"
 )
 
-// Reader takes values off the front of a byte slice. It keeps the first error, and every value read after that is zero. So a decoder
-// reads all its fields and looks at the error once.
+// Reader takes values off the front of a byte slice. It keeps the first error, and every value read
+// after that is zero. So a decoder reads all its fields and looks at the error once.
 //
-// A Reader accepts one encoding for each value, never panics, and allocates nothing for a length that is only announced.
+// A Reader accepts one encoding for each value, never panics, and allocates nothing for a length
+// that is only announced.
 type Reader struct {
 	b         []byte
 	err       error
@@ -21,12 +23,12 @@ type Reader struct {
 func (r *Reader) Reset(b []byte, malformed error) { r.b, r.err, r.malformed = b, nil, malformed }
 
 // Fail records an error, unless there is one already, and drops the rest of the input.
-func (r *Reader) Fail(format string, args ...any) { r.stop(fmt.Errorf(format, args...)) }
+func (r *Reader) Fail(format string, args ...any) { r.setError(fmt.Errorf(format, args...)) }
 
-// errCutOff is made once, so that Byte and Take call nothing and the compiler inlines them.
-var errCutOff = errors.New("cut off")
+// errTruncated is made once, so that Byte and Take call nothing and the compiler inlines them.
+var errTruncated = errors.New("cut off")
 
-func (r *Reader) stop(err error) {
+func (r *Reader) setError(err error) {
 	if r.err == nil {
 		r.err = err
 	}
@@ -55,7 +57,7 @@ func (r *Reader) Rest() []byte { return r.b }
 // Take reads n bytes, which alias the input. It returns nil if n is 0.
 func (r *Reader) Take(n uint64) []byte {
 	if n > uint64(len(r.b)) {
-		r.stop(errCutOff)
+		r.setError(errTruncated)
 		return nil
 	}
 	if n == 0 {
@@ -66,8 +68,9 @@ func (r *Reader) Take(n uint64) []byte {
 	return v
 }
 
-// Count checks n, the announced length of a list whose elements take at least size bytes each. It returns 0 if the rest of the input
-// is too short for that, so the caller may allocate for the result.
+// Count checks n, the announced length of a list whose elements take at least size bytes each. It
+// returns 0 if the rest of the input is too short for that, so the caller may allocate for the
+// result.
 func (r *Reader) Count(n uint64, size int) int {
 	if n > uint64(len(r.b)/size) {
 		r.Fail("a list of %d in %d bytes", n, len(r.b))
@@ -79,7 +82,7 @@ func (r *Reader) Count(n uint64, size int) int {
 // Byte reads one byte.
 func (r *Reader) Byte() byte {
 	if len(r.b) == 0 {
-		r.stop(errCutOff)
+		r.setError(errTruncated)
 		return 0
 	}
 	v := r.b[0]
@@ -118,13 +121,13 @@ func (r *Reader) Uint64() uint64 {
 
 // Uvarint reads a uvarint in its shortest form.
 func (r *Reader) Uvarint() uint64 {
-	if len(r.b) > 0 && r.b[0] < 0x80 { // most are small
+	if len(r.b) > 0 && r.b[0] < 0x80 { // fast path: most numbers fit in one byte
 		v := r.b[0]
 		r.b = r.b[1:]
 		return uint64(v)
 	}
 	v, n := binary.Uvarint(r.b)
-	if n <= 0 || n > 1 && r.b[n-1] == 0 { // cut off or above 64 bits; a longer form than needed
+	if n <= 0 || n > 1 && r.b[n-1] == 0 { // truncated, above 64 bits, or not the shortest form
 		r.Fail("number")
 		return 0
 	}
@@ -132,7 +135,8 @@ func (r *Reader) Uvarint() uint64 {
 	return v
 }
 
-// Fit returns v, a value that was just read, or fails if v does not fit into so many bits.
+// Fit returns v, a value that was just read. It fails if v needs more than the given number of
+// bits.
 func (r *Reader) Fit(v uint64, bits uint) uint64 {
 	if v>>bits != 0 {
 		r.Fail("%d does not fit %d bits", v, bits)

@@ -48,8 +48,8 @@ func TestFirstErrorStays(t *testing.T) {
 	}
 }
 
-// FuzzReader reads input as the steps say. No step panics, values that were accepted encode to the bytes that were consumed, and
-// values after an error are zero.
+// FuzzReader reads input as the steps say. No step panics, values that were accepted encode to the
+// bytes that were consumed, and values after an error are zero.
 func FuzzReader(f *testing.F) {
 	f.Add([]byte{0, 1, 2, 3, 4, 5, 6}, []byte("a\x01123412345678\x81\x01\x02ab\x01cd"))
 	f.Add([]byte{4, 0}, []byte("\x80\x00a"))

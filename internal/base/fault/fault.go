@@ -1,10 +1,10 @@
-// Package fault has the sentinel errors by which callers of chubby tell causes apart. The internal packages return them. Package chubby
-// exports each under the same name, and documents it there.
+// Package fault has the sentinel errors by which callers of chubby tell causes apart. The internal
+// packages return them. Package chubby exports each under the same name, and documents it there.
 package fault
 
 import "errors"
 
-// Each is the value of chubby's variable of the same name.
+// Package chubby exports each of these errors under the same name.
 var (
 	ErrBadOptions     = errors.New("bad options")
 	ErrInsecureListen = errors.New("address is not loopback and the cell has no TLS or Secret")
@@ -37,23 +37,23 @@ var (
 	ErrLagged         = errors.New("events lost")
 )
 
-// Passing is a fault that the next start of the process does not meet again, whatever else it is: the node has no disk, and begins as
-// another one.
+// Passing wraps a fatal error that a restart of the process cures, whatever the wrapped error is.
+// It is for nodes without a disk, which start again as a new node.
 type Passing struct{ Err error }
 
 func (p Passing) Error() string { return p.Err.Error() }
 func (p Passing) Unwrap() error { return p.Err }
 
-// ErrNotElected is the value of chubby's variable of that name. It never crosses the wire: each client concludes it from
-// what the cell says about the lock.
-var ErrNotElected error = notElected{}
+// ErrNotElected is exported by package chubby under the same name. It never crosses the wire: each
+// client derives it from the state of the lock.
+var ErrNotElected error = notElectedError{}
 
-// notElected is also an ErrNoLeader, which Leader returned for it first, and an ErrNotFound, which says that the cell has
-// answered.
-type notElected struct{}
+// notElectedError also matches ErrNoLeader, for programs that test the error of Leader for that,
+// and ErrNotFound, which shows that the cell has answered.
+type notElectedError struct{}
 
-func (notElected) Error() string {
+func (notElectedError) Error() string {
 	return "nobody is elected; RunLeader or Campaign elects a leader, and ObserveLeader waits for one"
 }
 
-func (notElected) Is(target error) bool { return target == ErrNoLeader || target == ErrNotFound }
+func (notElectedError) Is(target error) bool { return target == ErrNoLeader || target == ErrNotFound }

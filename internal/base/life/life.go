@@ -1,8 +1,9 @@
 // Package life starts the goroutines of a node and waits for their end.
 //
-// A [Group] has two channels. Halted is closed when calls must return, and Done is closed when nothing of the node runs any more. The node
-// starts its goroutines through the Group, so that shutdown waits for them. The function that the node gives to [New] knows what to shut
-// down, and in which order.
+// A [Group] has two channels. Halted is closed when calls must return, and Done is closed when
+// nothing of the node runs any more. The node starts its goroutines through the Group, so that
+// shutdown waits for them. The function that the node gives to [New] knows what to shut down, and
+// in which order.
 package life
 
 import (
@@ -17,79 +18,92 @@ import (
 )
 
 const (
-	// faultStopTimeout is how long a node that had a fault may take to end: more than its store waits for a disk when it is closed.
+	// faultStopTimeout is how long a node may take to stop after a fault. It is longer than the
+	// store's Close waits for the disk.
 	faultStopTimeout = 15 * time.Second
-	// stopTimeout is that of a node without one, whose end may only be slow. But a disk that nobody writes to can hang as well, in
-	// a read or when it is asked for its free space, and no fault tells of that.
+	// stopTimeout is how long a node may take to stop without a fault, when the shutdown may just
+	// be slow. It needs a limit too: a disk can hang in a read or in a query for free space, and no
+	// fault reports that.
 	stopTimeout = 30 * time.Second
 )
 
-// Group is the goroutines of one node. It ends in two steps: first calls return, then the goroutines do. All methods are
-// safe for concurrent use.
+// Group owns the goroutines of one node. It stops in two steps: first calls return, then the
+// goroutines end. All methods are safe for concurrent use.
 type Group struct {
-	log *slog.Logger
-	end func() // ends everything else
+	log      *slog.Logger
+	shutdown func() // shuts down the parts of the node
 
 	ctx         context.Context
 	cancel      context.CancelFunc
 	stopping    chan struct{}
 	failed      chan struct{} // closed by the first Fail
 	done        chan struct{}
-	wg          sync.WaitGroup // all but those that wait for raft
-	raftWaiters sync.WaitGroup // those
+	wg          sync.WaitGroup // goroutines that do not wait for raft
+	raftWaiters sync.WaitGroup // goroutines that wait for raft
 
 	mu struct {
 		sync.Mutex
-		noSpawn bool // wg is being waited for
-		started bool // Stop has begun
-		closing bool // because of Close
-		failed  bool
-		fault   error
-		doom    error // the fault that is about to come
+		waitCalled     bool // Wait was called, so TryGo starts nothing
+		stopCalled     bool // Stop was called
+		closing        bool // the node's Close was called
+		failed         bool
+		fault          error
+		announcedFault error // a fault that was announced before its call of Fail
 	}
 }
 
-// New begins a life. end is called once, by a goroutine of its own, when the node stops. Done is closed when it returns, or 15 s
-// after a fault, and 30 s after its call in any case: what hangs may never answer.
-func New(log *slog.Logger, end func()) *Group {
-	g := &Group{log: log, end: end, stopping: make(chan struct{}), failed: make(chan struct{}), done: make(chan struct{})}
+// New returns a running Group. When the node stops, shutdown is called once, in its own goroutine.
+// Done is closed when shutdown returns. Since shutdown may hang, Done is closed at the latest 15 s
+// after a fault, or 30 s after shutdown was called.
+func New(log *slog.Logger, shutdown func()) *Group {
+	g := &Group{
+		log:      log,
+		shutdown: shutdown,
+		stopping: make(chan struct{}),
+		failed:   make(chan struct{}),
+		done:     make(chan struct{}),
+	}
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	return g
 }
 
-// Life ends when the node's own goroutines must, after Halted.
+// Life returns the context of the node's own goroutines. It ends after Halted is closed.
 func (g *Group) Life() context.Context { return g.ctx }
 
 // Halted is closed when calls must return.
 func (g *Group) Halted() <-chan struct{} { return g.stopping }
 
-// Done is closed when everything has ended, but for what hangs.
+// Done is closed when all goroutines have ended, or the Group has given up waiting for them.
 func (g *Group) Done() <-chan struct{} { return g.done }
 
-// Err tells why the node stopped by itself. It is nil before that, and for one that was closed.
+// Err returns the fault that stopped the node. It is nil while the node runs, and if Close stopped
+// it.
 func (g *Group) Err() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.mu.fault
 }
 
-// Closing begins a Close. It reports whether that is the first one, of a node that has not stopped by itself.
+// Closing records that the node's Close was called. It reports whether this is the first call and
+// the node has not stopped by itself.
 func (g *Group) Closing() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	first := !g.mu.closing && !g.mu.started
+	first := !g.mu.closing && !g.mu.stopCalled
 	g.mu.closing = true
 	return first
 }
 
-// Doom tells calls that end before Fail why they do.
-func (g *Group) Doom(err error) {
+// AnnounceFault records a fault that will soon be passed to Fail, so that calls that end in between
+// report it as their cause.
+func (g *Group) AnnounceFault(err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.mu.doom = err
+	g.mu.announcedFault = err
 }
 
-// Fail stops the node because of err. It may be called from any goroutine, raft's too, and does not block.
+// Fail stops the node because of err. It may be called from any goroutine, raft's too, and does not
+// block.
 func (g *Group) Fail(err error) {
 	g.mu.Lock()
 	first := g.mu.fault == nil && !g.mu.closing
@@ -101,17 +115,17 @@ func (g *Group) Fail(err error) {
 		close(g.failed)
 	}
 	g.mu.Unlock()
-	if first { // without mu: the logger is the user's, and may ask the node
+	if first { // without mu: the user's logger may call the node
 		g.log.Error("node stops", "err", err)
 	}
 	g.Stop()
 }
 
-// Stop begins the node's end, once, in a goroutine that Done waits for.
+// Stop starts the shutdown in a goroutine that Done waits for. Further calls do nothing.
 func (g *Group) Stop() {
 	g.mu.Lock()
-	begun := g.mu.started
-	g.mu.started = true
+	begun := g.mu.stopCalled
+	g.mu.stopCalled = true
 	g.mu.Unlock()
 	if begun {
 		return
@@ -120,14 +134,15 @@ func (g *Group) Stop() {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		g.end()
+		g.shutdown()
 	}()
-	go g.finish(ended)
+	go g.awaitShutdown(ended)
 }
 
-// finish closes done. A write to a disk that does not answer cannot be given up, nor can raft, which waits for it; whoever watches
-// the node must learn of its end all the same, and be able to end the process.
-func (g *Group) finish(ended <-chan struct{}) {
+// awaitShutdown closes g.done when the shutdown has ended or timed out. A write to a hanging disk
+// cannot be cancelled, and raft waits for that write. The program must still learn that the node
+// has stopped, so that it can exit.
+func (g *Group) awaitShutdown(ended <-chan struct{}) {
 	defer close(g.done)
 	start := time.Now()
 	t := time.NewTimer(stopTimeout)
@@ -144,22 +159,24 @@ func (g *Group) finish(ended <-chan struct{}) {
 		case <-t.C:
 		}
 	}
-	g.log.Error("something of the node hangs and is left behind; its data stays in use until the process ends", "waited", time.Since(start).Round(time.Second))
+	g.log.Error("something of the node hangs and is left behind; its data stays in use until the process ends",
+		"waited", time.Since(start).Round(time.Second))
 }
 
-// Cancel ends Life.
+// Cancel cancels the context that Life returns.
 func (g *Group) Cancel() { g.cancel() }
 
-// Wait waits until all goroutines have ended. None begins from then on.
+// Wait waits until all goroutines have ended. TryGo starts none after Wait was called.
 func (g *Group) Wait() {
 	g.mu.Lock()
-	g.mu.noSpawn = true
+	g.mu.waitCalled = true
 	g.mu.Unlock()
 	g.wg.Wait()
 	g.raftWaiters.Wait()
 }
 
-// AwaitRaft waits until raft has answered all offers, but not longer than d. It reports whether it has.
+// AwaitRaft waits up to d for the goroutines that wait for raft. It reports whether they have all
+// ended.
 func (g *Group) AwaitRaft(d time.Duration) bool {
 	done := make(chan struct{})
 	go func() {
@@ -176,29 +193,30 @@ func (g *Group) AwaitRaft(d time.Duration) bool {
 	}
 }
 
-// Go runs f in a goroutine that the node's end waits for. It is for who knows that the end has not come so far.
+// Go runs f in a goroutine that Wait waits for. The caller must know that Wait has not returned;
+// otherwise it uses TryGo.
 func (g *Group) Go(f func()) { g.wg.Go(f) }
 
-// GoRaft is Go for what waits for raft.
+// GoRaft is like Go, for a function that waits for raft. AwaitRaft waits for it too.
 func (g *Group) GoRaft(f func()) { g.raftWaiters.Go(f) }
 
-// TryGoRaft runs f, which waits for what raft makes of an offer, among those that bring it commands: they are given the time to
-// learn that. It reports false, and does not run f, when the end has begun.
+// TryGoRaft is like GoRaft, for a function that proposes commands and waits for their outcome. If
+// Close or Stop was called, it reports false and does not run f.
 func (g *Group) TryGoRaft(f func()) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.mu.started || g.mu.closing {
+	if g.mu.stopCalled || g.mu.closing {
 		return false
 	}
 	g.raftWaiters.Go(f)
 	return true
 }
 
-// TryGo is Go that reports false, and does not run f, when the node has stopped.
+// TryGo is like Go. If the node has stopped, it reports false and does not run f.
 func (g *Group) TryGo(f func()) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.mu.noSpawn || g.ctx.Err() != nil {
+	if g.mu.waitCalled || g.ctx.Err() != nil {
 		return false
 	}
 	g.wg.Go(f)
@@ -215,10 +233,11 @@ func (g *Group) Stopped() bool {
 	}
 }
 
-// StopCause is what calls on a node that stops return: ErrClosed, with the fault if there was one.
+// StopCause returns the error for calls on a stopping node: ErrClosed, together with the fault if
+// there was one.
 func (g *Group) StopCause() error {
 	g.mu.Lock()
-	err := cmp.Or(g.mu.fault, g.mu.doom)
+	err := cmp.Or(g.mu.fault, g.mu.announcedFault)
 	g.mu.Unlock()
 	if err != nil {
 		return fmt.Errorf("%w: %w", fault.ErrClosed, err)
@@ -226,10 +245,11 @@ func (g *Group) StopCause() error {
 	return fault.ErrClosed
 }
 
-// LostCause is what a call returns when its session ended under it: ErrClosed if that is because the node is closed.
+// LostCause returns the error for a call whose session has ended: StopCause if the node is closing
+// or stopping, and otherwise ErrSessionExpired.
 func (g *Group) LostCause() error {
 	g.mu.Lock()
-	closing := g.mu.closing || g.mu.started
+	closing := g.mu.closing || g.mu.stopCalled
 	g.mu.Unlock()
 	if closing {
 		return g.StopCause()
@@ -237,9 +257,10 @@ func (g *Group) LostCause() error {
 	return fault.ErrSessionExpired
 }
 
-// Pause waits for d, or for the end of ctx or of the node.
+// Pause waits until d has passed, ctx ends or the node stops.
 func (g *Group) Pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(max(d, 1)) // in a synctest bubble, the race detector crashes on a timer that is due at once
+	// In a synctest bubble, the race detector crashes on a timer that is due at once.
+	t := time.NewTimer(max(d, 1))
 	defer t.Stop()
 	select {
 	case <-t.C:
@@ -251,7 +272,7 @@ func (g *Group) Pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// Wake makes a channel of capacity one readable.
+// Wake signals c, a channel of capacity one, without blocking.
 func Wake(c chan struct{}) {
 	select {
 	case c <- struct{}{}:

@@ -62,8 +62,9 @@ func TestEnd(t *testing.T) {
 	})
 }
 
-// A fault is told, and only the first one: later ones follow from it. What hangs with it does not keep Done from being closed,
-// whether the fault comes before Close or during it; without a fault Done waits.
+// A fault is told, and only the first one: later ones follow from it. What hangs with it does not
+// keep Done from being closed, whether the fault comes before Close or during it; without a fault
+// Done waits.
 func TestEndAfterFault(t *testing.T) {
 	for name, c := range map[string]struct {
 		closed, hangs bool

@@ -1,6 +1,7 @@
-// Package meter counts what a node does. Histograms and totals only grow, and are meant for graphs. The figures of the last minute
-// and the last hour are meant for Status. The package does not know what it counts, and has no registry and no goroutine. Every zero
-// value works, and all methods are safe for concurrent use.
+// Package meter counts what a node does. Histograms and totals only grow, and are meant for graphs.
+// The figures of the last minute and the last hour are meant for Status. The package does not know
+// what it counts, and has no registry and no goroutine. Every zero value works, and all methods are
+// safe for concurrent use.
 package meter
 
 import (
@@ -10,8 +11,9 @@ import (
 	"time"
 )
 
-// bounds are those of a histogram of durations: from a flush into a disk's own memory to a disk that hangs.
-var bounds = [...]time.Duration{
+// bucketBounds are the upper bounds of the buckets of a histogram of durations. They range from a
+// flush into a disk's cache to a disk that hangs.
+var bucketBounds = [...]time.Duration{
 	100 * time.Microsecond, 250 * time.Microsecond, 500 * time.Microsecond,
 	time.Millisecond, 2500 * time.Microsecond, 5 * time.Millisecond,
 	10 * time.Millisecond, 25 * time.Millisecond, 50 * time.Millisecond,
@@ -21,7 +23,7 @@ var bounds = [...]time.Duration{
 
 // Durations is a histogram of how long something took.
 type Durations struct {
-	counts [len(bounds) + 1]atomic.Uint64 // the last is of what took longer than all bounds
+	counts [len(bucketBounds) + 1]atomic.Uint64 // the last bucket counts durations above all bounds
 	sum    atomic.Int64
 }
 
@@ -31,106 +33,111 @@ type Bucket struct {
 	Count uint64
 }
 
-// bucket returns the index of the first bound that took does not exceed, or len(bounds).
-func bucket(took time.Duration) int {
-	i, _ := slices.BinarySearch(bounds[:], took)
+// bucketIndex returns the index of the first bound that took does not exceed, or len(bucketBounds).
+func bucketIndex(took time.Duration) int {
+	i, _ := slices.BinarySearch(bucketBounds[:], took)
 	return i
 }
 
-// Observe adds one.
+// Observe records one duration.
 func (h *Durations) Observe(took time.Duration) {
-	h.counts[bucket(took)].Add(1)
+	h.counts[bucketIndex(took)].Add(1)
 	h.sum.Add(int64(max(took, 0)))
 }
 
-// Read gives the cumulative buckets in rising order, how many observations there were, and their sum. What is observed
-// meanwhile may be in the sum alone.
+// Read returns the cumulative buckets in rising order, the number of observations, and their sum. A
+// concurrent observation may be in the sum and not yet in the buckets.
 func (h *Durations) Read() (buckets []Bucket, count uint64, sum time.Duration) {
-	buckets = make([]Bucket, len(bounds))
+	buckets = make([]Bucket, len(bucketBounds))
 	for i := range h.counts {
 		count += h.counts[i].Load()
-		if i < len(bounds) {
-			buckets[i] = Bucket{bounds[i], count}
+		if i < len(bucketBounds) {
+			buckets[i] = Bucket{bucketBounds[i], count}
 		}
 	}
 	return buckets, count, time.Duration(h.sum.Load())
 }
 
-// Total counts what happens, for ever and in the last hour.
+// Total counts events, both since the start and in the last hour.
 type Total struct {
 	all  atomic.Uint64
-	hour ring[int]
+	hour timeRing[int]
 }
 
-// Add counts n more.
+// Add counts n events.
 func (t *Total) Add(n int) {
 	if n <= 0 {
 		return
 	}
 	t.all.Add(uint64(n))
-	t.hour.note(time.Minute, func(v *int) { *v += n })
+	t.hour.updateCurrent(time.Minute, func(v *int) { *v += n })
 }
 
-// All gives how many there were.
+// All returns the number of events since the start.
 func (t *Total) All() uint64 { return t.all.Load() }
 
-// LastHour gives how many there were in the last hour, and up to a minute before.
+// LastHour returns the number of events in the last hour. It may include up to one minute more.
 func (t *Total) LastHour() (n int) {
-	t.hour.each(time.Minute, func(_ time.Time, v *int) { n += *v })
+	t.hour.forEachStep(time.Minute, func(_ time.Time, v *int) { n += *v })
 	return n
 }
 
-// Slowest remembers the longest of the last minute.
-type Slowest struct{ minute ring[time.Duration] }
+// Slowest remembers the longest duration that was observed in the last minute.
+type Slowest struct{ minute timeRing[time.Duration] }
 
-// Observe adds one.
+// Observe records one duration.
 func (s *Slowest) Observe(took time.Duration) {
-	s.minute.note(time.Second, func(v *time.Duration) { *v = max(*v, took) })
+	s.minute.updateCurrent(time.Second, func(v *time.Duration) { *v = max(*v, took) })
 }
 
-// LastMinute gives the longest of the last minute, and up to a second before; 0 = there was none.
+// LastMinute returns the longest duration observed in the last minute, or 0 if there was none. It
+// may look back up to one second more.
 func (s *Slowest) LastMinute() (longest time.Duration) {
-	s.minute.each(time.Second, func(_ time.Time, v *time.Duration) { longest = max(longest, *v) })
+	s.minute.forEachStep(time.Second, func(_ time.Time, v *time.Duration) { longest = max(longest, *v) })
 	return longest
 }
 
-// ring has a value for each of the newest steps of time. It counts the steps by the monotonic clock. The first one begins at a whole
-// step of the wall clock, so that the minutes of several nodes are the same.
-type ring[T any] struct {
-	mu    sync.Mutex
-	began time.Time
-	now   int64 // the newest step
-	steps [ringSteps]T
+// timeRing is a ring buffer with one value for each recent step of time (a second or a minute). It
+// counts steps by the monotonic clock. The first step begins at a whole step of the wall clock, so
+// that the minutes of several nodes line up.
+type timeRing[T any] struct {
+	mu     sync.Mutex
+	began  time.Time
+	newest int64 // number of the newest step, counted from began
+	steps  [ringSteps]T
 }
 
-// ringSteps is one more than a minute has seconds and an hour has minutes: the present step has only begun.
+// ringSteps is the size of a timeRing: 60 whole seconds or minutes, and the current one, which has
+// only begun.
 const ringSteps = 61
 
-// turn forgets what is too old. Called with mu held.
-func (r *ring[T]) turn(step time.Duration) {
+// advance moves the ring to the current step and clears the values that are too old. The caller
+// holds r.mu.
+func (r *timeRing[T]) advance(step time.Duration) {
 	if r.began.IsZero() {
 		now := time.Now()
-		r.began = now.Add(-now.Sub(now.Truncate(step))) // Truncate alone would drop the monotonic clock
+		// Truncate alone would drop the reading of the monotonic clock.
+		r.began = now.Add(-now.Sub(now.Truncate(step)))
 	}
 	now := int64(time.Since(r.began) / step)
-	for i := max(r.now+1, now-ringSteps+1); i <= now; i++ {
+	for i := max(r.newest+1, now-ringSteps+1); i <= now; i++ {
 		r.steps[i%ringSteps] = *new(T)
 	}
-	r.now = max(r.now, now)
+	r.newest = max(r.newest, now)
 }
 
-func (r *ring[T]) note(step time.Duration, change func(*T)) {
+func (r *timeRing[T]) updateCurrent(step time.Duration, change func(*T)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.turn(step)
-	change(&r.steps[r.now%ringSteps])
+	r.advance(step)
+	change(&r.steps[r.newest%ringSteps])
 }
 
-func (r *ring[T]) each(step time.Duration, f func(began time.Time, v *T)) {
+func (r *timeRing[T]) forEachStep(step time.Duration, f func(began time.Time, v *T)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.turn(step)
-	for i := max(0, r.now-ringSteps+1); i <= r.now; i++ {
+	r.advance(step)
+	for i := max(0, r.newest-ringSteps+1); i <= r.newest; i++ {
 		f(r.began.Add(time.Duration(i)*step), &r.steps[i%ringSteps])
 	}
 }

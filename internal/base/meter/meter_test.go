@@ -112,7 +112,7 @@ func TestMinutes(t *testing.T) {
 			t.Errorf("after an hour: %+v", all)
 		}
 		m.Add(1, time.Minute)
-		if all := m.LastHour(); len(all) != 1 || all[0].Median != bounds[len(bounds)-1] {
+		if all := m.LastHour(); len(all) != 1 || all[0].Median != bucketBounds[len(bucketBounds)-1] {
 			t.Errorf("one that took a minute: %+v", all)
 		}
 	})

@@ -10,55 +10,62 @@ import (
 )
 
 const (
-	limitEvery = time.Minute
-	// limitSubjects is how many lines of one message pass in that time if they are about different members, paths or sessions.
+	limitInterval = time.Minute
+	// limitSubjects is how many lines with the same message are logged per limitInterval, if they
+	// are about different members, paths or sessions.
 	limitSubjects = 10
 )
 
-// Limit is a handler that passes one message on once a minute, and adds "suppressed" with the number of those that it kept back
-// before. Two lines are the same if level, message and all attributes that are text are: errors, numbers and times say how it
-// went, not what it is about. What is below INFO passes always, as it is seen only by those who want everything.
+// Limit is a slog.Handler that passes the same line on at most once a minute. It adds the attribute
+// "suppressed" with the number of lines that it dropped before. Two lines are the same if their
+// level, message and string attributes are equal; errors, numbers and times do not identify what a
+// line is about. Lines below INFO always pass, because only users who want everything see them.
 type Limit struct {
-	to    slog.Handler
-	spoke *spoken // shared by all that are derived from one
+	next   slog.Handler
+	recent *recentMessages // shared with the handlers from WithAttrs and WithGroup
 }
 
-// spoken is what was passed on lately. Messages are constants of this program, so there are only so many.
-type spoken struct {
+// recentMessages records which log lines were passed on lately. Messages are constants of this
+// program, so the map stays small.
+type recentMessages struct {
 	mu       sync.Mutex
-	messages map[string]*message
+	messages map[string]*messageRecord
 }
 
-type message struct {
-	until      time.Time
-	subjects   []string // at most limitSubjects
+// messageRecord counts the log lines with one level and message in the current limitInterval.
+type messageRecord struct {
+	until      time.Time // end of the interval
+	subjects   []string  // string attributes of the lines that passed; at most limitSubjects
 	suppressed int
 }
 
-// NewLimit gives a logger that passes to log what is not said too often.
+// NewLimit returns a logger that writes to log through a Limit.
 func NewLimit(log *slog.Logger) *slog.Logger {
-	return slog.New(&Limit{log.Handler(), &spoken{messages: make(map[string]*message)}})
+	return slog.New(&Limit{log.Handler(), &recentMessages{messages: make(map[string]*messageRecord)}})
 }
 
-// Unlimited gives the logger behind a NewLimit, with the attributes that were added since, for those who limit themselves.
+// Unlimited returns the logger behind a NewLimit, with the attributes that were added since. It is
+// for callers that limit their lines themselves.
 func Unlimited(log *slog.Logger) *slog.Logger {
 	if l, ok := log.Handler().(*Limit); ok {
-		return slog.New(l.to)
+		return slog.New(l.next)
 	}
 	return log
 }
 
-// Enabled, WithAttrs and WithGroup are those of the handler behind it.
-func (l *Limit) Enabled(ctx context.Context, level slog.Level) bool { return l.to.Enabled(ctx, level) }
-func (l *Limit) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return &Limit{l.to.WithAttrs(attrs), l.spoke}
+// Enabled, WithAttrs and WithGroup delegate to the wrapped handler.
+func (l *Limit) Enabled(ctx context.Context, level slog.Level) bool {
+	return l.next.Enabled(ctx, level)
 }
-func (l *Limit) WithGroup(name string) slog.Handler { return &Limit{l.to.WithGroup(name), l.spoke} }
+func (l *Limit) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return &Limit{l.next.WithAttrs(attrs), l.recent}
+}
+func (l *Limit) WithGroup(name string) slog.Handler { return &Limit{l.next.WithGroup(name), l.recent} }
 
-// Handle passes r on unless it was said lately.
+// Handle passes r on, unless the same line was logged within the last minute.
 func (l *Limit) Handle(ctx context.Context, r slog.Record) error {
 	if r.Level >= slog.LevelInfo {
-		suppressed, pass := l.spoke.pass(&r)
+		suppressed, pass := l.recent.admit(&r)
 		if !pass {
 			return nil
 		}
@@ -67,10 +74,11 @@ func (l *Limit) Handle(ctx context.Context, r slog.Record) error {
 			r.AddAttrs(slog.Int("suppressed", suppressed))
 		}
 	}
-	return l.to.Handle(ctx, r) // without mu: it is the user's
+	return l.next.Handle(ctx, r) // without the mutex: the handler is user code
 }
 
-func (s *spoken) pass(r *slog.Record) (suppressed int, ok bool) {
+// admit reports whether r may be logged, and how many dropped lines it should report.
+func (s *recentMessages) admit(r *slog.Record) (suppressed int, ok bool) {
 	now := r.Time
 	if now.IsZero() {
 		now = time.Now()
@@ -87,12 +95,12 @@ func (s *spoken) pass(r *slog.Record) (suppressed int, ok bool) {
 	defer s.mu.Unlock()
 	m := s.messages[key]
 	if m == nil {
-		m = &message{}
+		m = &messageRecord{}
 		s.messages[key] = m
 	}
 	if !now.Before(m.until) {
 		suppressed = m.suppressed
-		*m = message{until: now.Add(limitEvery)}
+		*m = messageRecord{until: now.Add(limitInterval)}
 	}
 	if len(m.subjects) == limitSubjects || slices.Contains(m.subjects, subject.String()) {
 		m.suppressed++

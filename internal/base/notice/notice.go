@@ -1,8 +1,10 @@
-// Package notice limits how often the log says a thing, so that repeated lines do not bury the important ones.
+// Package notice limits how often the log says a thing, so that repeated lines do not bury the
+// important ones.
 //
-// A condition that lasts is a [State]. It is logged when it begins, after 1 and 10 minutes, each hour, and when it ends. A change, such
-// as that of the cell leader, is logged each time, within a [Budget]. Every other message passes a [Limit], which lets the same line
-// through once a minute and says how many it suppressed. The package itself writes no line.
+// A condition that lasts is a [State]. It is logged when it begins, after 1 and 10 minutes, each
+// hour, and when it ends. A change, such as that of the cell leader, is logged each time, within a
+// [Budget]. Every other message passes a [Limit], which lets the same line through once a minute
+// and says how many it suppressed. The package itself writes no line.
 package notice
 
 import (
@@ -12,16 +14,18 @@ import (
 	"time"
 )
 
-// burst is how many things may be told one right after the other. A failover is two; a member whose cable is loose is hundreds.
-const burst = 6
+// budgetBurst is how many log lines a Budget allows in quick succession. A failover needs two; a
+// member with a loose cable would cause hundreds.
+const budgetBurst = 6
 
-// Budget allows a few at once and then one a minute. The zero value is full. It belongs to one goroutine.
+// Budget is a rate limit for log lines: a few at once, and then one a minute. The zero value is a
+// full budget. It belongs to one goroutine.
 type Budget struct {
 	spent int
-	since time.Time // since when spent has not become less
+	since time.Time // start of the minute after which spent drops by one
 }
 
-// Take reports whether something may be told at now.
+// Take reports whether a line may be logged at now, and counts it if so.
 func (b *Budget) Take(now time.Time) bool {
 	if passed := int(now.Sub(b.since) / time.Minute); passed >= b.spent {
 		b.spent, b.since = 0, now
@@ -29,55 +33,57 @@ func (b *Budget) Take(now time.Time) bool {
 		b.spent -= passed
 		b.since = b.since.Add(time.Duration(passed) * time.Minute)
 	}
-	if b.spent == burst {
+	if b.spent == budgetBurst {
 		return false
 	}
 	b.spent++
 	return true
 }
 
-// State is one thing that lasts, like the silence of a member. Its owner looks at it now and then and says so. The zero value is
-// one that has not begun. It belongs to one goroutine.
+// State decides when to log a lasting condition, such as a silent member. Its owner checks the
+// condition from time to time and calls Lasts or Ends. The zero value is a condition that has not
+// begun. It belongs to one goroutine.
 type State struct {
-	told   bool
-	lasted time.Duration
-	next   time.Duration // when to tell of it again, by how long it has lasted
-	budget Budget
+	logged    bool
+	lasted    time.Duration
+	nextLogAt time.Duration // duration of the condition at which it is logged again
+	budget    Budget
 }
 
-// Lasts notes that the thing has lasted for d at now, and reports whether it is time to tell of that. One that comes and goes too
-// often is told of later, if it still lasts then.
+// Lasts records that the condition has lasted for d at now, and reports whether to log it. A
+// condition that comes and goes too often is logged later, if it still lasts then.
 func (s *State) Lasts(now time.Time, d time.Duration) bool {
 	s.lasted = d
-	if s.told && d < s.next {
+	if s.logged && d < s.nextLogAt {
 		return false
 	}
-	if !s.told && !s.budget.Take(now) {
+	if !s.logged && !s.budget.Take(now) {
 		return false
 	}
-	s.told = true
+	s.logged = true
 	switch {
 	case d < time.Minute:
-		s.next = time.Minute
+		s.nextLogAt = time.Minute
 	case d < 10*time.Minute:
-		s.next = 10 * time.Minute
+		s.nextLogAt = 10 * time.Minute
 	default:
-		s.next = d.Truncate(time.Hour) + time.Hour
+		s.nextLogAt = d.Truncate(time.Hour) + time.Hour
 	}
 	return true
 }
 
-// Ends notes that the thing is over, and reports whether to tell of that: only if its beginning was told.
+// Ends records that the condition is over. It reports whether to log the end, which is so only if
+// the beginning was logged.
 func (s *State) Ends() bool {
-	told := s.told
-	s.told, s.lasted = false, 0
-	return told
+	logged := s.logged
+	s.logged, s.lasted = false, 0
+	return logged
 }
 
-// For is how long the thing had lasted when it was looked at last; 0 if it does not.
+// For returns the duration from the last call of Lasts, or 0 if the condition is over.
 func (s *State) For() time.Duration { return s.lasted }
 
-// List sorts names, and joins the first most of them for a log line. It says how many it left out.
+// List sorts names, and joins up to most of them for a log line. It says how many it left out.
 func List(names []string, most int) string {
 	slices.Sort(names)
 	if len(names) <= most {

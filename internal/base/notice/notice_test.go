@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// play looks at a state each second for as long as it lasts, and gives the times at which it was told of.
+// play looks at a state each second for as long as it lasts, and gives the times at which it was
+// told of.
 func play(s *State, from time.Time, lasts time.Duration) (told []time.Duration) {
 	for d := 2 * time.Second; d <= lasts; d += time.Second {
 		if s.Lasts(from.Add(d), d) {
@@ -56,7 +57,7 @@ func TestStateFlaps(t *testing.T) {
 			ends++
 		}
 	}
-	if begins != ends || begins < 60 || begins > 60+burst {
+	if begins != ends || begins < 60 || begins > 60+budgetBurst {
 		t.Errorf("%d begins and %d ends in an hour, want about 60 of each", begins, ends)
 	}
 	// One that stays in the end is told of, though it could not be at first.
@@ -67,7 +68,8 @@ func TestStateFlaps(t *testing.T) {
 	}
 }
 
-// In no hour more passes than a minute's worth each and one burst, and a minute after a refusal something passes.
+// In no hour more passes than a minute's worth each and one burst, and a minute after a refusal
+// something passes.
 func TestBudget(t *testing.T) {
 	for seed := range uint64(20) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
@@ -92,7 +94,7 @@ func TestBudget(t *testing.T) {
 					n++
 				}
 			}
-			if n > 60+burst {
+			if n > 60+budgetBurst {
 				t.Fatalf("seed %d: %d within an hour", seed, n)
 			}
 		}

@@ -8,111 +8,131 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// overload tells a burst, which passes, from more calls than the cell can carry, which do not. A burst may wait. If the others
-// were let in too, each would wait longer than its caller does, and the cell would work for nobody. So where more wait
-// than the cell does in a moment, the next is refused, and at once, while its caller can still do something else.
+// overloadDetector distinguishes a short burst of calls from a load that the cell cannot carry. A
+// burst may wait. Under overload, each admitted call would wait beyond its caller's deadline, and
+// the cell's work would be wasted. So when the waiting calls are more than overloadWait of work,
+// the next call is refused at once, while its caller can still do something else.
 //
-// What counts is the work ahead and not the time that has passed: while a new leader is being found nothing moves, and
-// who waits then is served soon after. It belongs to one queue and is guarded by what guards that.
-type overload struct {
-	since  time.Time     // the queue is long from then on; zero = it is not
-	took   time.Duration // from then until a call was last served
-	served int           // in that time
+// The detector measures the work ahead, not the time waited: during an election nothing moves, and
+// the waiting calls are served soon after it. It belongs to one queue, and that queue's mutex
+// guards it.
+type overloadDetector struct {
+	since   time.Time     // start of the measurement; zero while the queue is short
+	elapsed time.Duration // time from since until the last served call
+	served  int           // calls served since the start of the measurement
 
-	// What was served in a second when the queue was long last, and until when that tells something. Had it forgotten, the
-	// calls of an overload that wait in vain would leave together, and as many as in the beginning take their place.
-	known int
-	until time.Time
+	// knownRate is the number of calls served per second when the queue was last long. It is valid
+	// until knownUntil. Without this memory an overload would renew itself: its calls would time
+	// out together, and as many calls as at the start would take their place.
+	knownRate  int
+	knownUntil time.Time
 }
 
 const (
-	overloadMin   = 1024                   // a shorter queue refuses nobody, however slow the cell is
-	overloadMax   = 5 * overloadMin        // how long it may grow while its pace is not known
-	overloadWait  = 250 * time.Millisecond // worth of work may wait, once it is
-	overloadLook  = 100 * time.Millisecond // tell the pace
-	overloadPause = 500 * time.Millisecond // without an answer are no pace but a change of leader or the like
-	overloadSpan  = time.Second            // is how far back the pace looks, at most
-	overloadKnown = 10 * time.Second       // it is worth something for the next long queue
+	// overloadMin is the queue length below which no call is refused, however slow the cell is.
+	overloadMin = 1024
+	// overloadMax is the longest queue while the cell's rate is unknown.
+	overloadMax = 5 * overloadMin
+	// overloadWait is how much work may wait in the queue once the cell's rate is known.
+	overloadWait = 250 * time.Millisecond
+	// rateSampleMin is how long the cell's rate must be measured before it is used.
+	rateSampleMin = 100 * time.Millisecond
+	// stallMin is the gap between two answers above which the cell counts as stalled, as in an
+	// election. Such a gap is left out of the rate.
+	stallMin = 500 * time.Millisecond
+	// rateSampleMax is how far back the measurement of the cell's rate reaches.
+	rateSampleMax = time.Second
+	// rateMemory is how long a measured rate is kept for the next long queue.
+	rateMemory = 10 * time.Second
 )
 
-// full reports whether one more call is too many behind those that wait.
-func (c *overload) full(waiting int) bool {
+// isFull reports whether a new call must be refused, given the number of waiting calls.
+func (c *overloadDetector) isFull(waiting int) bool {
 	switch {
 	case waiting < overloadMin/2:
 		if !c.since.IsZero() {
-			c.rest()
+			c.endMeasurement()
 		}
 		return false
 	case waiting < overloadMin:
 		return false
 	case c.since.IsZero():
 		c.since = time.Now()
-		if c.since.After(c.until) {
-			c.known = overloadMax
+		if c.since.After(c.knownUntil) {
+			c.knownRate = overloadMax
 		}
 	}
-	if c.took < overloadLook {
-		return waiting >= c.known
+	if c.elapsed < rateSampleMin {
+		return waiting >= c.knownRate
 	}
-	return time.Duration(waiting)*c.took > overloadWait*time.Duration(c.served)
+	return time.Duration(waiting)*c.elapsed > overloadWait*time.Duration(c.served)
 }
 
-// rest notes that the queue is short.
-func (c *overload) rest() {
-	if c.took >= overloadLook {
-		perSecond := int(int64(c.served) * int64(time.Second) / int64(c.took))
-		c.known, c.until = min(max(perSecond, overloadMin), overloadMax), time.Now().Add(overloadKnown)
+// endMeasurement is called when the queue is short again. It remembers the measured rate and resets
+// the measurement.
+func (c *overloadDetector) endMeasurement() {
+	if c.elapsed >= rateSampleMin {
+		perSecond := int(int64(c.served) * int64(time.Second) / int64(c.elapsed))
+		c.knownRate, c.knownUntil = min(max(perSecond, overloadMin), overloadMax), time.Now().Add(rateMemory)
 	}
-	c.since, c.took, c.served = time.Time{}, 0, 0
+	c.since, c.elapsed, c.served = time.Time{}, 0, 0
 }
 
-// serve notes that the cell has taken up n of those that waited.
-func (c *overload) serve(n int) {
+// recordServed counts n calls that the cell has answered towards the measured rate.
+func (c *overloadDetector) recordServed(n int) {
 	if c.since.IsZero() {
 		return
 	}
 	took := time.Since(c.since)
-	if pause := took - c.took; pause > overloadPause {
+	if pause := took - c.elapsed; pause > stallMin {
 		c.since = c.since.Add(pause)
 		return
 	}
-	c.took, c.served = took, c.served+n
-	if took > overloadSpan {
-		c.since, c.took, c.served = c.since.Add(took/2), took-took/2, c.served/2
+	c.elapsed, c.served = took, c.served+n
+	if took > rateSampleMax {
+		c.since, c.elapsed, c.served = c.since.Add(took/2), took-took/2, c.served/2
 	}
 }
 
-// Calls are those that are on their way, wherever they wait: of all callers on a Node, dialled Clients' included, or of all
-// on a dialled Client.
+// Calls counts the calls in flight, wherever they wait, and refuses new ones under overload. A Node
+// has one for all its callers, including dialled Clients. Each dialled Client has its own too.
 type Calls struct {
 	mu struct {
 		sync.Mutex
 		running  int
-		overload overload
-		busy     uint64    // calls that were refused at once
-		share    float64   // of a dialled Client: how many its member seems to take; 0 = it has refused nothing lately
-		refused  time.Time // when it did last
+		overload overloadDetector
+		busy     uint64 // calls that were refused at once
+
+		// share is a dialled Client's estimate of how many calls its member accepts at a time. It
+		// is 0 if the member has refused nothing lately.
+		share   float64
+		refused time.Time // when the member last refused a call
 	}
 }
 
 const (
-	shareMin    = 32      // a Client may always try so many, so that one that comes last gets its share too
-	shareGrowth = 1. / 16 // for each call that was answered: so many ask whether there is more room
+	// shareMin is how many calls a dialled Client may always have in flight, so that a Client that
+	// comes late gets its share of a busy member too.
+	shareMin = 32
+	// shareGrowth is added to a Client's share for each answered call. The extra calls find out
+	// whether the member accepts more.
+	shareGrowth = 1. / 16
 )
 
 // errBusy is made once: under overload nearly every call ends with it.
 var errBusy = fmt.Errorf("%w: more calls wait here than the cell keeps up with", fault.ErrOverloaded)
 
-// Begin counts one more, or refuses it. It comes before the call waits for anything, so that a refusal comes at once.
+// Begin counts a new call, or refuses it. Call it before the call waits for anything, so that a
+// refusal comes at once.
 func (c *Calls) Begin() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.mu.overload.full(c.mu.running) {
+	if c.mu.overload.isFull(c.mu.running) {
 		c.mu.busy++
 		return errBusy
 	}
 	if c.mu.share > 0 && float64(c.mu.running) >= c.mu.share {
-		if time.Since(c.mu.refused) < overloadSpan {
+		if time.Since(c.mu.refused) < rateSampleMax {
 			c.mu.busy++
 			return errBusy
 		}
@@ -122,32 +142,34 @@ func (c *Calls) Begin() error {
 	return nil
 }
 
-// Busy gives how many Begin has refused.
+// Busy returns how many calls Begin has refused.
 func (c *Calls) Busy() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mu.busy
 }
 
-// Serve notes that the cell has answered one. A call that was given up leaves too, but is none of the cell's work.
+// Serve records that the cell has answered a call. It is not called for an abandoned call, which
+// says nothing about the cell's rate.
 func (c *Calls) Serve() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.overload.serve(1)
+	c.mu.overload.recordServed(1)
 	if c.mu.share > 0 {
 		c.mu.share += shareGrowth
 	}
 }
 
-// Refuse notes that the member refused one that is still counted. It takes what else is on its way, or will refuse that
-// too. To ask it each time would cost it more than the calls that it carries out.
+// Refuse records that the member refused a call that is still counted. The number of other calls in
+// flight becomes the Client's limit; if that is too high, further refusals lower it. Without a
+// limit, refusing calls would cost the member more than executing the others.
 func (c *Calls) Refuse() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.share, c.mu.refused = float64(max(c.mu.running-1, shareMin)), time.Now()
 }
 
-// End counts one less, however it ended.
+// End stops counting a call, however it ended.
 func (c *Calls) End() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

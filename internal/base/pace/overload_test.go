@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// A queue holds what the cell does in a quarter of a second, at the pace that it has then. While nothing moves there is no
-// pace: an election costs nobody who waits anything but its time.
+// A queue holds what the cell does in a quarter of a second, at the pace that it has then. While
+// nothing moves there is no pace: an election costs nobody who waits anything but its time.
 func TestOverloadPace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var c overload
+		var c overloadDetector
 		// room is how long the queue may be.
 		room := func() int {
 			for n := overloadMin; ; n++ {
-				if c.full(n) {
+				if c.isFull(n) {
 					return n
 				}
 			}
@@ -22,7 +22,7 @@ func TestOverloadPace(t *testing.T) {
 		serve := func(perSecond int, d time.Duration) {
 			for range d / (10 * time.Millisecond) {
 				time.Sleep(10 * time.Millisecond)
-				c.serve(perSecond / 100)
+				c.recordServed(perSecond / 100)
 			}
 		}
 		want := func(what string, want int) {
@@ -48,17 +48,17 @@ func TestOverloadPace(t *testing.T) {
 		serve(100, 10*time.Second)
 		want("however slow", overloadMin)
 		serve(3000, 5*time.Second)
-		c.full(overloadMin/2 - 1)
-		time.Sleep(overloadKnown / 2)
+		c.isFull(overloadMin/2 - 1)
+		time.Sleep(rateMemory / 2)
 		want("the next queue", 3000)
-		c.full(overloadMin/2 - 1)
-		time.Sleep(overloadKnown)
+		c.isFull(overloadMin/2 - 1)
+		time.Sleep(rateMemory)
 		want("much later", overloadMax)
 	})
 }
 
-// A dialled Client whose member refused a call has no more on its way than the member took, and asks it for more room now
-// and then. It forgets after a second, and some it may always try.
+// A dialled Client whose member refused a call has no more on its way than the member took, and
+// asks it for more room now and then. It forgets after a second, and some it may always try.
 func TestShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c Calls
@@ -84,7 +84,7 @@ func TestShare(t *testing.T) {
 		if n := begin(); n != 32+2 {
 			t.Errorf("%d in the place of 32, want 2 more", n)
 		}
-		time.Sleep(overloadSpan)
+		time.Sleep(rateSampleMax)
 		if n := begin(); n < overloadMin/2 {
 			t.Errorf("%d more a second later", n)
 		}

@@ -6,40 +6,44 @@ import (
 	"time"
 )
 
-// Pause is what lies between two attempts of one thing: short at first, and each time twice as long as the last until it is
-// Max, with jitter, so that those who began together do not go on in step. Set Min and Max before the first use. It
-// belongs to one goroutine.
+// Pause is an exponential backoff between attempts. It starts at Min and doubles up to Max. It has
+// jitter, so that callers that began together do not retry in step. Set Min and Max before the
+// first use. It belongs to one goroutine.
 type Pause struct {
 	Min, Max time.Duration
-	last     time.Duration // without jitter; 0 = there was none
+	last     time.Duration // the previous pause, without jitter; 0 before the first
 }
 
-// Next gives the next one.
+// Next returns the next pause.
 func (p *Pause) Next() time.Duration {
 	p.last = min(max(2*p.last, p.Min), p.Max)
 	return Jitter(p.last)
 }
 
-// Reset has the next one be as short as the first.
+// Reset makes the next pause start at Min again.
 func (p *Pause) Reset() { p.last = 0 }
 
-// Jitter spreads d over three quarters to all of it, so that nodes started together do not ask in step.
+// Jitter returns a random duration between 3/4 of d and d, so that nodes that started together do
+// not ask in step.
 func Jitter(d time.Duration) time.Duration { return d*3/4 + rand.N(d/4+1) }
 
-// Retry is the pause before another attempt where nothing tells that it will do better.
+// Retry is the pause before another attempt when there is no event to wait for.
 const Retry = 2 * time.Millisecond
 
-// Retries are the pauses of a call that is tried again until it gets through: Retry at first. Where nothing gets better for long,
-// thousands may be waiting for it.
+// Retries returns the backoff of a call that is repeated until it succeeds. It starts at Retry and
+// grows, because thousands of calls may be retrying during a long outage.
 func Retries() Pause { return Pause{Min: Retry, Max: 50 * Retry} }
 
-// Tick is how often a cell wakes up anyhow: for its heartbeats, with default options. What can wait for so long costs less then.
+// Tick is the interval of a cell's heartbeats with default options. The process wakes up that often
+// anyway, so work that can wait for the next Tick costs less.
 const Tick = 50 * time.Millisecond
 
-// Together is how long to wait for the next moment at which all that comes again in so much time comes together. What is done
-// then costs a sleeping process one awakening, which is dear, and not one each.
+// Together returns the time until the wall clock reaches the next multiple of every. Periodic tasks
+// that wait in this way run at the same moment, so an idle process wakes up once for all of them.
+// Wake-ups are expensive.
 //
-// A moment that is as good as now is left out. A timer that rang a little early, by the clock of the day, has been there.
+// A multiple that is very close is skipped: the caller's timer for it has fired slightly early by
+// the wall clock.
 func Together(every time.Duration) time.Duration {
 	wait := every - time.Duration(time.Now().UnixNano())%every
 	if wait < every/16 {
@@ -48,7 +52,8 @@ func Together(every time.Duration) time.Duration {
 	return wait
 }
 
-// Earlier shortens a wait to the last of those moments within it, unless it is shorter than every.
+// Earlier shortens wait so that it ends when the wall clock reaches a multiple of every (see
+// Together). A wait shorter than every is returned unchanged.
 func Earlier(wait, every time.Duration) time.Duration {
 	if wait < every {
 		return wait
@@ -56,10 +61,10 @@ func Earlier(wait, every time.Duration) time.Duration {
 	return wait - (time.Duration(time.Now().UnixNano())+wait)%every
 }
 
-// Yield is called by what answers from memory and never waits. Now and then it lets others run: Go takes the processor from
-// who does not give it only after 10 ms, and with dozens of callers that read on and on a heartbeat would wait for all their
-// turns, and the cell would elect another leader. One call in 64 gives way, so that a turn takes some 50 µs. With one in 256 an
-// election was still seen.
+// Yield sometimes lets other goroutines run. Calls that answer from memory and never block must
+// call it. Go preempts a goroutine only after 10 ms. With dozens of callers reading in a loop, a
+// heartbeat would wait for all their time slices, and the cell would elect another leader. One call
+// in 64 yields, so a time slice takes some 50 µs. One in 256 is too rare to prevent elections.
 func Yield() {
 	if rand.Uint32()%64 == 0 {
 		runtime.Gosched()

@@ -2,6 +2,7 @@ package pace
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -16,4 +17,27 @@ func TestPause(t *testing.T) {
 		}
 		p.Reset()
 	}
+}
+
+// Whoever waits for Together again and again meets those who wait for a multiple or a part of it,
+// whenever each began.
+func TestTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		for _, from := range []time.Duration{0, 1, 49 * time.Millisecond, 50 * time.Millisecond, 777 * time.Millisecond} {
+			time.Sleep(from)
+			for _, every := range []time.Duration{50 * time.Millisecond, 200 * time.Millisecond, time.Second} {
+				for range 3 {
+					wait := Together(every)
+					if wait < every/16 || wait > every+every/16 {
+						t.Fatalf("waits %v for what comes every %v", wait, every)
+					}
+					time.Sleep(Earlier(wait+every+every/3, every))
+					if off := time.Since(began) % every; off != 0 {
+						t.Fatalf("%v beside the others", off)
+					}
+				}
+			}
+		}
+	})
 }

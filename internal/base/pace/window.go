@@ -10,37 +10,40 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// Window gives out the sequence numbers of a session and knows below which all are answered. Calls that find it full wait
-// in the order in which they came, after those that free something.
+// Window assigns the sequence numbers of a session, and tracks the number below which all commands
+// are answered. If the window is full, calls wait in the order of their arrival. Urgent calls,
+// which release something, go first.
 type Window struct {
 	mu struct {
 		sync.Mutex
-		base    uint64          // the lowest open number; everything below is answered or given up
-		next    uint64          // the next to give out
+		base    uint64          // the lowest open number; all below are answered or abandoned
+		next    uint64          // the next new number to assign
 		open    [WindowMax]bool // by number modulo WindowMax, for base <= number < next
-		unused  []uint64        // given back; those below base are void
-		waiting list.List       // of chan uint64, cap 1, which receives the number; while there is none to give out
-		moved   chan struct{}   // closed when base moves; nil = nobody waits for that
+		unused  []uint64        // numbers to reuse; those below base are skipped
+		waiting list.List       // waiting calls; each is a chan uint64 (cap 1) for its number
+		moved   chan struct{}   // closed when base advances; nil if nobody waits for that
 	}
 }
 
-// WindowMax bounds the commands of a session that are not answered yet; the state machine keeps as many answers.
+// WindowMax bounds the commands of a session that are not answered yet; the state machine keeps as
+// many answers.
 const WindowMax = 1024
 
 // Ticket is one open sequence number.
 type Ticket struct {
 	window *Window
 	Seq    uint64
-	Calls  *Calls // that count it; nil = it is urgent
+	Calls  *Calls // counts this call; nil for an urgent call
 }
 
-// Init comes before anything else.
+// Init must be called before any other method.
 func (w *Window) Init() { w.mu.base, w.mu.next = 1, 1 }
 
-// Begin opens the next number. It waits while the window is full; how many may is for calls to say.
+// Begin opens the next sequence number. It waits while the window is full. Calls limits how many
+// calls may wait.
 func (w *Window) Begin(ctx context.Context, urgent bool, lost <-chan struct{}) (Ticket, error) {
 	w.mu.Lock()
-	if seq, ok := w.give(); ok {
+	if seq, ok := w.assignNumber(); ok {
 		w.mu.Unlock()
 		return Ticket{window: w, Seq: seq}, nil
 	}
@@ -61,18 +64,18 @@ func (w *Window) Begin(ctx context.Context, urgent bool, lost <-chan struct{}) (
 		err = fmt.Errorf("%d calls of this session wait for the cell: %w", WindowMax, ctx.Err())
 	}
 	w.mu.Lock()
-	w.mu.waiting.Remove(place) // does nothing if it was this call's turn
+	w.mu.waiting.Remove(place) // does nothing if this call has just received a number
 	w.mu.Unlock()
 	select {
 	case seq := <-turn:
-		Ticket{window: w, Seq: seq}.close(true)
+		Ticket{window: w, Seq: seq}.release(true)
 	default:
 	}
 	return Ticket{}, err
 }
 
-// give opens a number, if there is one. Called with mu held.
-func (w *Window) give() (seq uint64, ok bool) {
+// assignNumber opens a sequence number, if one is free. The caller holds w.mu.
+func (w *Window) assignNumber() (seq uint64, ok bool) {
 	for n := len(w.mu.unused); n > 0 && !ok; n-- {
 		seq, w.mu.unused = w.mu.unused[n-1], w.mu.unused[:n-1]
 		ok = seq >= w.mu.base
@@ -88,14 +91,15 @@ func (w *Window) give() (seq uint64, ok bool) {
 	return seq, true
 }
 
-// Acked returns the number below which all are answered.
+// Acked returns the sequence number below which all commands are answered.
 func (w *Window) Acked() uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.mu.base
 }
 
-// Past gives a channel that is closed once more is answered than all below acked.
+// Past returns a channel that is closed when Acked advances, or is closed already if Acked is above
+// acked.
 func (w *Window) Past(acked uint64) <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -110,17 +114,18 @@ func (w *Window) Past(acked uint64) <-chan struct{} {
 	return w.mu.moved
 }
 
-// End closes the number: its command has ended with err, and nobody will ask for it again.
+// End closes the sequence number: its command has ended with err and will not be sent again.
 //
-// The number of one that was refused is given to another command, since no copy of the refused one is anywhere. Under
-// overload most are refused: their numbers would use up the window while the oldest call waits for its answer, and whoever
-// then waits for the window is refused late.
+// The number of a refused command is reused, since no copy of that command exists. Under overload
+// most commands are refused. Their numbers would otherwise use up the window while the oldest call
+// waits for its answer, and later calls would wait for the window only to be refused.
 func (t Ticket) End(err error) {
-	t.close(errors.Is(err, fault.ErrOverloaded) && !errors.Is(err, fault.ErrUncertain))
+	t.release(errors.Is(err, fault.ErrOverloaded) && !errors.Is(err, fault.ErrUncertain))
 }
 
-// close is end, told whether the number was used.
-func (t Ticket) close(unused bool) {
+// release closes the ticket's sequence number and passes free numbers to waiting calls. If unused
+// is true, the number may be assigned again.
+func (t Ticket) release(unused bool) {
 	if t.Calls != nil {
 		t.Calls.End()
 	}
@@ -140,7 +145,7 @@ func (t Ticket) close(unused bool) {
 		w.mu.unused = append(w.mu.unused, t.Seq)
 	}
 	for w.mu.waiting.Len() > 0 {
-		seq, ok := w.give()
+		seq, ok := w.assignNumber()
 		if !ok {
 			break
 		}

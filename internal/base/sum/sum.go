@@ -1,11 +1,14 @@
-// Package sum computes xxhash64, with or without a seed. This is the checksum of the log, the store, snapshots and backups, and the hash of
-// the state that members compare.
+// Package sum computes xxhash64, with or without a seed. This is the checksum of the log, the
+// store, snapshots and backups, and the hash of the state that members compare.
 //
-// github.com/OneOfOne/xxhash does the work. This package avoids two of its problems, so that sums are the same on every machine:
-//   - On most machines the library reads words straight from memory. That gives other sums on big-endian machines, and may fail on machines
-//     that need aligned addresses. On these machines it gets prepared blocks.
-//   - Without package unsafe (build tag safe, and some machines), its digest is wrong if the last write exactly fills its buffer. So
-//     [Digest] keeps incomplete blocks itself, and the library's buffer stays empty.
+// github.com/OneOfOne/xxhash does the work. This package avoids two of its problems, so that sums
+// are the same on every machine:
+//   - On most machines the library reads words straight from memory. That gives other sums on
+//     big-endian machines, and may fail on machines that need aligned addresses. On these machines
+//     it gets prepared blocks.
+//   - Without package unsafe (build tag safe, and some machines), its digest is wrong if the last
+//     write exactly fills its buffer. So [Digest] keeps incomplete blocks itself, and the library's
+//     buffer stays empty.
 package sum
 
 import (
@@ -15,9 +18,9 @@ import (
 	"github.com/OneOfOne/xxhash"
 )
 
-// direct tells that the library may read any piece of memory as it is.
-const direct = xxhash.Backend == "GoSafe" || runtime.GOARCH == "amd64" || runtime.GOARCH == "arm64" || runtime.GOARCH == "386" ||
-	runtime.GOARCH == "wasm"
+// canReadDirectly is true if the xxhash library reads any byte slice correctly on this machine.
+const canReadDirectly = xxhash.Backend == "GoSafe" ||
+	runtime.GOARCH == "amd64" || runtime.GOARCH == "arm64" || runtime.GOARCH == "386" || runtime.GOARCH == "wasm"
 
 // Of returns the sum of b.
 func Of(b []byte) uint64 { return Seeded(b, 0) }
@@ -27,32 +30,33 @@ func OfString(s string) uint64 { return SeededString(s, 0) }
 
 // Seeded returns the sum of b under a seed, often the sum of what came before.
 func Seeded(b []byte, seed uint64) uint64 {
-	if direct {
+	if canReadDirectly {
 		return xxhash.Checksum64S(b, seed)
 	}
-	return prepared(b, seed)
+	return sumPortable(b, seed)
 }
 
 // SeededString returns the sum of s under a seed.
 func SeededString(s string, seed uint64) uint64 {
-	if direct {
+	if canReadDirectly {
 		return xxhash.ChecksumString64S(s, seed)
 	}
-	return prepared([]byte(s), seed)
+	return sumPortable([]byte(s), seed)
 }
 
-// prepared is Seeded for machines whose memory the library misreads.
-func prepared(b []byte, seed uint64) uint64 {
+// sumPortable computes Seeded on machines where the xxhash library cannot read memory directly.
+func sumPortable(b []byte, seed uint64) uint64 {
 	d := xxhash.NewS64(seed)
-	writePrepared(d, b)
+	writePortable(d, b)
 	return d.Sum64()
 }
 
 const blockSize = 32
 
-// writePrepared writes b in blocks, and then what is left, such that the library finds each word as if this machine stored its
-// low byte first. The library copies a single block into its buffer, which is aligned, before it reads words.
-func writePrepared(d *xxhash.XXHash64, b []byte) {
+// writePortable writes b to d block by block. It reorders the bytes of each word, so that the
+// library reads little-endian values on any machine. The library copies a single block into its
+// aligned buffer before it reads words.
+func writePortable(d *xxhash.XXHash64, b []byte) {
 	for len(b) > 0 {
 		var block [blockSize]byte
 		n := copy(block[:], b)
@@ -60,18 +64,19 @@ func writePrepared(d *xxhash.XXHash64, b []byte) {
 		for ; i <= n-8; i += 8 {
 			binary.NativeEndian.PutUint64(block[i:], binary.LittleEndian.Uint64(b[i:]))
 		}
-		if i <= n-4 { // it reads half a word once, and then bytes
+		if i <= n-4 { // the library reads one 32-bit word, and then single bytes
 			binary.NativeEndian.PutUint32(block[i:], binary.LittleEndian.Uint32(b[i:]))
 		}
-		_, _ = d.Write(block[:n]) // it never fails
+		_, _ = d.Write(block[:n]) // Write never fails
 		b = b[n:]
 	}
 }
 
-// Digest is the sum of what is written to it in pieces of any size. It is a hash.Hash64. Make one with [New].
+// Digest is the sum of what is written to it in pieces of any size. It is a hash.Hash64. Make one
+// with [New].
 type Digest struct {
-	blocks xxhash.XXHash64 // of all whole blocks
-	rest   [blockSize]byte // what came after them
+	blocks xxhash.XXHash64 // digest of all whole blocks
+	rest   [blockSize]byte // bytes written after the last whole block
 	n      int             // bytes in rest; fewer than a block
 }
 
@@ -88,26 +93,26 @@ func (d *Digest) Write(p []byte) (int, error) {
 			return written, nil
 		}
 		p, d.n = p[c:], 0
-		write(&d.blocks, d.rest[:])
+		writeToDigest(&d.blocks, d.rest[:])
 	}
 	whole := len(p) - len(p)%blockSize
-	write(&d.blocks, p[:whole])
+	writeToDigest(&d.blocks, p[:whole])
 	d.n = copy(d.rest[:], p[whole:])
 	return written, nil
 }
 
-func write(d *xxhash.XXHash64, b []byte) {
-	if direct {
-		_, _ = d.Write(b) // it never fails
+func writeToDigest(d *xxhash.XXHash64, b []byte) {
+	if canReadDirectly {
+		_, _ = d.Write(b) // Write never fails
 	} else {
-		writePrepared(d, b)
+		writePortable(d, b)
 	}
 }
 
 // Sum64 returns the sum of all that was written. More may follow.
 func (d *Digest) Sum64() uint64 {
-	all := d.blocks // a copy, since the rest is no whole block yet
-	write(&all, d.rest[:d.n])
+	all := d.blocks // a copy, so that d.blocks keeps only whole blocks
+	writeToDigest(&all, d.rest[:d.n])
 	return all.Sum64()
 }
 

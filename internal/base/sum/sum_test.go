@@ -69,15 +69,15 @@ func TestSumOfPieces(t *testing.T) {
 	}
 }
 
-// Blocks that are prepared give the same sums here as memory that the library reads by itself, so a test on one machine looks at
-// the code for others.
+// Blocks that are prepared give the same sums here as memory that the library reads by itself, so a
+// test on one machine looks at the code for others.
 func TestSumOfPrepared(t *testing.T) {
 	if xxhash.Backend == "GoSafe" {
 		t.Skip("this library reads bytes, for which nothing is prepared")
 	}
 	for n := range len(text) + 1 {
 		for _, seed := range []uint64{0, 1 << 63} {
-			if got, want := prepared([]byte(text[:n]), seed), Seeded([]byte(text[:n]), seed); got != want {
+			if got, want := sumPortable([]byte(text[:n]), seed), Seeded([]byte(text[:n]), seed); got != want {
 				t.Errorf("%d bytes, seed %d: %#x, want %#x", n, seed, got, want)
 			}
 		}

@@ -270,7 +270,7 @@ func (w *Watch) Next(ctx context.Context) (cell.Sight, error) {
 // More returns the next events without waiting. If there are none, the Sight says up to which
 // revision that is known, or 0 if it is not known.
 func (w *Watch) More() (s cell.Sight, more bool, err error) {
-	led, changed, _, err := w.Watch.Look()
+	led, changed, _, err := w.Watch.Poll()
 	switch {
 	case err != nil:
 		return s, false, err

@@ -7,70 +7,72 @@ import (
 	"strings"
 )
 
-// What the rest of a cell has to know of a kind of command stands here and nowhere else: who may send it, whether it can
-// make the state larger, what it may change of what clients cache, and since which feature level it is known. A new kind is a
-// row of this table, an encoding, and its execution in internal/state; TestKinds tells what is missing.
+// This file is the only place that describes each kind of command to the rest of a cell: who may
+// send it, whether it can grow the state, which cached entries it may change, and which feature
+// level it needs. A new kind needs a row in the table, an encoding, and its execution in
+// internal/state. TestKinds reports what is missing.
 //
-// Another form of a command is another kind too, and no flag: a member that went back to an older release takes a flag that it does not
-// know for damage, and a kind for what a newer release wrote.
+// A new form of a command must be a new kind, not a flag. A member that was downgraded treats an
+// unknown flag as corruption, but an unknown kind as the work of a newer release.
 
-// Sender is who may offer commands of a kind.
+// Sender says who may propose commands of a kind.
 type Sender uint8
 
 const (
-	ByLeader  Sender = iota + 1 // the cell leader: a decision of its term
-	ByMember                    // a member, for itself or for a client that it has judged
-	BySession                   // whoever a session belongs to: a Client on a member or a dialled one
+	ByLeader  Sender = iota + 1 // the cell leader, as a decision of its term
+	ByMember                    // a member, for itself or for a client that it has checked
+	BySession                   // the owner of a session: a Client on a member or a dialled Client
 )
 
-// Reach is how much of what clients cache a command may change at a path.
+// Reach says how much a command may change at a path, and so how much client caches must drop.
 type Reach uint8
 
 const (
-	ReachEntry Reach = iota + 1 // the entry there. Like every change it may make what is missing on the way to it
-	ReachTree                   // all that is there and below: it comes, goes, or gets other rights
+	ReachEntry Reach = iota + 1 // the entry at the path; missing parents may be created too
+	ReachTree                   // the whole subtree: it may appear, vanish or get other rights
 )
 
-// growth is what a command can do to the size of the state.
+// growth says how a kind of command can change the size of the state.
 type growth uint8
 
 const (
-	growsNever  growth = iota + 1 // at most by a record of fixed size
-	givesBack                     // it does nothing but give something back: a lock, a place in a queue, a handle, a session
-	growsAlways                   // an entry, or more contents of one, at Path
-	growsByData                   // the same, if it has data to publish
-	growsIfMade                   // the same, if it is to make what is missing
-	growsByOps                    // as its operations say
+	growsNever    growth = iota + 1 // adds at most a record of fixed size
+	onlyReleases                    // only releases a lock, a place in a queue, a handle or a session
+	growsAlways                     // may add an entry or contents at Path
+	growsByData                     // like growsAlways, if the command has data to publish
+	growsIfCreate                   // like growsAlways, if the command creates a missing entry
+	growsByOps                      // depends on the operations of the Txn
 )
 
-// writes is which entries a command may change.
-type writes uint8
+// writeScope says which entries a kind of command may change.
+type writeScope uint8
 
 const (
-	writesNothing  writes = iota + 1
-	writesEntry           // ReachEntry at Path
-	writesTree            // ReachTree at Path
-	writesIfMade          // ReachTree at Path, if it is to make what is missing
-	writesByOps           // as its operations say
-	writesPaths           // ReachTree at each of Paths
-	writesSessions        // whatever goes with the sessions that it ends
+	writesNothing  writeScope = iota + 1
+	writesEntry               // ReachEntry at Path
+	writesTree                // ReachTree at Path
+	writesIfCreate            // ReachTree at Path, if the command creates a missing entry
+	writesByOps               // depends on the operations of the Txn
+	writesPaths               // ReachTree at each of Paths
+	writesSessions            // the entries and locks of the sessions that the command ends
 )
 
-type kindRow struct {
+type kindInfo struct {
 	name   string
-	level  uint32 // the first feature level that has it
+	level  uint32 // the lowest feature level that supports the kind
 	sender Sender
 	growth growth
-	writes writes
+	writes writeScope
 }
 
-var kinds = [256]kindRow{
+var kinds = [256]kindInfo{
 	KindBarrier:        {"barrier", 1, ByLeader, growsNever, writesNothing},
 	KindAssignSlot:     {"assign slot", 1, ByMember, growsNever, writesNothing},
 	KindOpenSession:    {"open session", 1, ByMember, growsNever, writesNothing},
-	KindCloseSession:   {"close session", 1, BySession, givesBack, writesSessions},
+	KindCloseSession:   {"close session", 1, BySession, onlyReleases, writesSessions},
 	KindExpireSessions: {"expire sessions", 1, ByLeader, growsNever, writesSessions},
-	KindClearDelay:     {"clear delay", 1, ByLeader, growsNever, writesEntry}, // the next holder may publish
+	// When a lock-delay ends, the next holder may publish its value.
+	KindClearDelay:     {"clear delay", 1, ByLeader, growsNever, writesEntry},
 	KindSet:            {"set", 1, BySession, growsAlways, writesEntry},
 	KindCreate:         {"create", 1, BySession, growsAlways, writesTree},
 	KindCompareAndSwap: {"compare-and-swap", 1, BySession, growsAlways, writesEntry},
@@ -79,13 +81,16 @@ var kinds = [256]kindRow{
 	KindDelete:         {"delete", 1, BySession, growsNever, writesTree},
 	KindDeleteTree:     {"delete tree", 1, BySession, growsNever, writesTree},
 	KindTxn:            {"txn", 1, BySession, growsByOps, writesByOps},
-	// A grant changes the entry's lock generation and may publish, and whoever gives a lock up hands it to the next.
-	KindLock:           {"lock", 1, BySession, growsByData, writesEntry},
-	KindUnlock:         {"unlock", 1, BySession, givesBack, writesEntry},
-	KindCancelLock:     {"cancel lock", 1, BySession, givesBack, writesEntry},
-	KindCellKey:        {"cell key", 1, ByMember, growsNever, writesNothing},
-	KindOpen:           {"open handle", 1, BySession, growsIfMade, writesIfMade}, // else it only notes that the entry is open
-	KindCloseHandle:    {"close handle", 1, BySession, givesBack, writesTree},    // an ephemeral entry goes with its last handle
+	// A grant changes the entry's lock generation and may publish a value. An unlock or a cancel
+	// may grant the lock to the next waiter.
+	KindLock:       {"lock", 1, BySession, growsByData, writesEntry},
+	KindUnlock:     {"unlock", 1, BySession, onlyReleases, writesEntry},
+	KindCancelLock: {"cancel lock", 1, BySession, onlyReleases, writesEntry},
+	KindCellKey:    {"cell key", 1, ByMember, growsNever, writesNothing},
+	// Opening an existing entry only records that it is open.
+	KindOpen: {"open handle", 1, BySession, growsIfCreate, writesIfCreate},
+	// Closing the last handle of an ephemeral entry removes the entry.
+	KindCloseHandle:    {"close handle", 1, BySession, onlyReleases, writesTree},
 	KindSetACL:         {"set ACL", 1, BySession, growsNever, writesTree},
 	KindRaiseLevel:     {"raise level", 1, ByLeader, growsNever, writesNothing},
 	KindClearLeftovers: {"clear leftovers", 2, ByLeader, growsNever, writesPaths},
@@ -94,14 +99,14 @@ var kinds = [256]kindRow{
 	KindProbe:          {"probe", ProbeLevel, ByMember, growsNever, writesNothing},
 }
 
-type opRow struct {
-	level  uint32 // the first feature level that has it
+type opKindInfo struct {
+	level  uint32 // the lowest feature level that supports the kind
 	growth growth
-	writes writes
+	writes writeScope
 }
 
-// opKinds are the operations of a Txn.
-var opKinds = [256]opRow{
+// opKinds describes each kind of operation in a Txn.
+var opKinds = [256]opKindInfo{
 	OpGet:       {1, growsNever, writesNothing},
 	OpSet:       {1, growsAlways, writesEntry},
 	OpDelete:    {1, growsNever, writesTree},
@@ -120,21 +125,22 @@ func (k Kind) String() string {
 	return kinds[k].name
 }
 
-// Sender is who may offer commands of this kind; 0 = nobody, it is unknown. An Unlock may be the leader's as well; see
-// [ForLeader].
+// Sender returns who may propose commands of this kind, or 0 if the kind is unknown. The cell
+// leader may propose an Unlock too; see [ForLeader].
 func (k Kind) Sender() Sender { return kinds[k].sender }
 
-// Numbered reports whether commands of this kind are numbered by their session and executed once for each number.
+// Numbered reports whether commands of this kind are numbered by their session and executed once
+// for each number.
 func (k Kind) Numbered() bool { return kinds[k].sender == BySession && k != KindCloseSession }
 
-// GivesBack reports whether commands of this kind do nothing but give something back: a lock, a place in a queue, a handle,
-// a session.
-func (k Kind) GivesBack() bool { return kinds[k].growth == givesBack }
+// GivesBack reports whether commands of this kind only release something: a lock, a place in a
+// queue, a handle or a session.
+func (k Kind) GivesBack() bool { return kinds[k].growth == onlyReleases }
 
 // Known reports whether this release has the kind.
 func (k OpKind) Known() bool { return opKinds[k].growth != 0 }
 
-// Grows gives the paths at which c can make the state larger, by an entry or by more contents of one.
+// Grows returns the paths at which c can grow the state, by a new entry or by larger contents.
 func (c *Command) Grows() iter.Seq[string] {
 	return func(yield func(string) bool) {
 		switch kinds[c.Kind].growth {
@@ -144,12 +150,12 @@ func (c *Command) Grows() iter.Seq[string] {
 			if c.HasData {
 				yield(c.Path)
 			}
-		case growsIfMade:
+		case growsIfCreate:
 			if c.Create {
 				yield(c.Path)
 			}
 		case growsByOps:
-			for o := range c.ops() {
+			for o := range c.allOps() {
 				if opKinds[o.Kind].growth == growsAlways && !yield(o.Path) {
 					return
 				}
@@ -158,9 +164,9 @@ func (c *Command) Grows() iter.Seq[string] {
 	}
 }
 
-// Writes gives what c may change of what clients cache, but for what goes with the sessions that it Ends. It is more rather
-// than less: whether a condition is true or a lock is free is not known before c is executed. What this release does not know
-// may change everything.
+// Writes returns the paths at which c may change cached entries. It leaves out the entries of the
+// sessions that c ends (see Ends). It may report too much, since conditions and locks are checked
+// only when c is executed. A kind that this release does not know may change everything.
 func (c *Command) Writes() iter.Seq2[string, Reach] {
 	return func(yield func(string, Reach) bool) {
 		switch kinds[c.Kind].writes {
@@ -171,7 +177,7 @@ func (c *Command) Writes() iter.Seq2[string, Reach] {
 			yield(c.Path, ReachEntry)
 		case writesTree:
 			yield(c.Path, ReachTree)
-		case writesIfMade:
+		case writesIfCreate:
 			if c.Create {
 				yield(c.Path, ReachTree)
 			}
@@ -182,7 +188,7 @@ func (c *Command) Writes() iter.Seq2[string, Reach] {
 				}
 			}
 		case writesByOps:
-			for o := range c.ops() {
+			for o := range c.allOps() {
 				path, reach := o.Path, ReachTree
 				switch opKinds[o.Kind].writes {
 				default:
@@ -201,28 +207,33 @@ func (c *Command) Writes() iter.Seq2[string, Reach] {
 	}
 }
 
-// partMax is how many bytes a part of a path may have that members of the first feature level take from a client.
-const partMax = 255
+// level1NameMax is the longest path element, in bytes, that members of feature level 1 accept from
+// a client.
+const level1NameMax = 255
 
 // levelTTL is the first feature level that has files with a TTL.
 const levelTTL = 4
 
-// Needs gives the feature level that a cell must have before c may be proposed. It is that of its kind, or a higher one:
+// Needs returns the feature level that a cell must have before c may be proposed. It is the highest
+// of:
 //
-//   - that of its operations
-//   - the second, for what would make a name that members of the first refuse to hear: a client that came to one of them
-//     could not even unlock what it locked. To give something back needs nothing.
+//   - the level of its kind
+//   - the levels of its operations
+//   - level 2, if c writes a path with an element that members of level 1 refuse. A client that
+//     moved to such a member could not even unlock its lock.
+//
+// A command that only releases something needs just the level of its kind.
 func (c *Command) Needs() uint32 {
 	level := kinds[c.Kind].level
 	if c.Kind.GivesBack() {
 		return level
 	}
-	for o := range c.ops() {
+	for o := range c.allOps() {
 		level = max(level, opKinds[o.Kind].level)
 	}
 	for path := range c.Writes() {
 		for part := range strings.SplitSeq(path, "/") {
-			if len(part) > partMax {
+			if len(part) > level1NameMax {
 				return max(level, 2)
 			}
 		}
@@ -230,7 +241,7 @@ func (c *Command) Needs() uint32 {
 	return level
 }
 
-// Ends gives the sessions that c ends, if it ends any.
+// Ends returns the sessions that c ends, or nil.
 func (c *Command) Ends() []uint64 {
 	switch {
 	case kinds[c.Kind].writes != writesSessions:
@@ -241,8 +252,8 @@ func (c *Command) Ends() []uint64 {
 	return c.Sessions
 }
 
-// ops gives the operations of both branches of a Txn.
-func (c *Command) ops() iter.Seq[*Op] {
+// allOps returns the operations of both branches of a Txn.
+func (c *Command) allOps() iter.Seq[*Op] {
 	return func(yield func(*Op) bool) {
 		for _, list := range [...][]Op{c.Then, c.Else} {
 			for i := range list {
@@ -254,9 +265,9 @@ func (c *Command) ops() iter.Seq[*Op] {
 	}
 }
 
-// What follows looks at the first bytes of an encoded command only.
+// The functions below mostly read only the first bytes of an encoded command.
 
-// kindOf gives the kind of an encoded command, 0 if it has none.
+// kindOf returns the kind of an encoded command, or 0 if raw is too short or of another version.
 func kindOf(raw []byte) Kind {
 	if len(raw) < 2 || raw[0] != Version {
 		return 0
@@ -264,13 +275,14 @@ func kindOf(raw []byte) Kind {
 	return Kind(raw[1])
 }
 
-// LevelOf gives the feature level that an encoded command needs: a member of a lower one does not know it.
+// LevelOf returns the feature level of an encoded command's kind. A member of a lower level does
+// not know that kind.
 func LevelOf(raw []byte) uint32 { return max(1, kinds[kindOf(raw)].level) }
 
-// NeedsOf gives what an encoded command [Command.Needs], if that is more than a cell has; else it may give less. Most commands
-// are not decoded for it.
+// NeedsOf returns [Command.Needs] of an encoded command, if that is above has, the cell's level.
+// Otherwise it may return less. It decodes only the few commands for which that can matter.
 func NeedsOf(raw []byte, has uint32) uint32 {
-	if has < 2 && len(raw) > partMax || has < levelTTL && kindOf(raw) == KindTxn {
+	if has < 2 && len(raw) > level1NameMax || has < levelTTL && kindOf(raw) == KindTxn {
 		var c Command
 		if Decode(raw, &c) == nil {
 			return c.Needs()
@@ -282,8 +294,9 @@ func NeedsOf(raw []byte, has uint32) uint32 {
 // ForLeader reports whether an encoded command is a decision that only the cell leader may make.
 func ForLeader(raw []byte) bool {
 	k := kindOf(raw)
-	if k == KindUnlock { // without a sequence it is the leader's: a MaxHold is over
-		_, n := binary.Uvarint(raw[2:]) // Session
+	// An Unlock without a sequence number is the leader's: it ends a hold that exceeded MaxHold.
+	if k == KindUnlock {
+		_, n := binary.Uvarint(raw[2:]) // skip the field Session
 		if n <= 0 {
 			return false
 		}
@@ -293,5 +306,5 @@ func ForLeader(raw []byte) bool {
 	return k.Sender() == ByLeader
 }
 
-// Frees reports whether an encoded command does nothing but give something back; see [Kind.GivesBack].
+// Frees reports whether an encoded command only releases something; see [Kind.GivesBack].
 func Frees(raw []byte) bool { return kindOf(raw).GivesBack() }

@@ -7,14 +7,14 @@ import (
 	"testing"
 )
 
-// A kind that has no whole row would fail in silence where somebody asks for what is missing: a limit would not hold, a
-// cache would go stale, a member would meet what it does not know. The table is read and not only asked, since a forgotten
-// column answers as if it said "nothing".
+// A kind that has no whole row would fail in silence where somebody asks for what is missing: a
+// limit would not hold, a cache would go stale, a member would meet what it does not know. The
+// table is read and not only asked, since a forgotten column answers as if it said "nothing".
 func TestKinds(t *testing.T) {
 	known, gap := 0, Kind(0)
 	for i := range kinds {
 		k, row := Kind(i), kinds[i]
-		if row == (kindRow{}) {
+		if row == (kindInfo{}) {
 			if i > 0 && gap == 0 {
 				gap = k
 			}
@@ -44,7 +44,7 @@ func TestKinds(t *testing.T) {
 	}
 	last := OpKind(0)
 	for i := range opKinds {
-		if row := opKinds[i]; row == (opRow{}) {
+		if row := opKinds[i]; row == (opKindInfo{}) {
 			continue
 		} else if row.level == 0 || row.growth == 0 || row.writes == 0 || OpKind(i) != last+1 {
 			t.Errorf("operation %d after %d: %+v", i, last, row)
@@ -80,10 +80,11 @@ func TestGrows(t *testing.T) {
 	}
 }
 
-// A name that members of the first feature level do not take waits until there are none, and so does a file with a TTL. That
-// something is given back never waits, for then it was taken. The encoded command tells the same, where a cell has less.
+// A name that members of the first feature level do not take waits until there are none, and so
+// does a file with a TTL. That something is given back never waits, for then it was taken. The
+// encoded command tells the same, where a cell has less.
 func TestNeeds(t *testing.T) {
-	long := "/a/" + strings.Repeat("b", partMax+1)
+	long := "/a/" + strings.Repeat("b", level1NameMax+1)
 	for _, tt := range []struct {
 		c    Command
 		want uint32

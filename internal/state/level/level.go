@@ -1,4 +1,5 @@
-// Package level lets members of different releases form one cell while it is upgraded, one node after the other.
+// Package level lets members of different releases form one cell while it is upgraded, one node
+// after the other.
 package level
 
 import (
@@ -12,38 +13,47 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// Every node says in the hello which feature level it has. The cell's level is part of the state. The cell leader raises it by a
-// command to the lowest level among the members, when all of them answer. Commands of that level are proposed only afterwards. A
-// node stops if it meets a level above its own, because it could not execute what follows.
+// Every node says in the hello which feature level it has. The cell's level is part of the state.
+// The cell leader raises it by a command to the lowest level among the members, when all of them
+// answer. Commands of that level are proposed only afterwards. A node stops if it meets a level
+// above its own, because it could not execute what follows.
 
-// Release is that of this release. A release that adds a command, an operation or a condition, or another form of one,
-// has the next level, and names it in command.LevelOf. So has one in which members rely on something new of each other.
+// Release is the feature level of this release. A release takes the next level if it adds a
+// command, an operation, a condition or a new form of one, and then names the level in
+// command.LevelOf. It also takes the next level if members rely on new behaviour of each other.
 const Release = 5
 
-// Witness is the level from which a cell of two may have a witness, which is a voter that is no node.
+// Witness is the level from which a cell of two may have a witness: a voter that is not a node.
 const Witness = 5
 
-// Contents is the level from which members give clients directories with the contents of files.
+// Contents is the level from which members can list a directory for a client together with the
+// contents of its files.
 const Contents = 4
 
-// Caches is the level from which members pass on to the cell leader what clients ask that cache.
+// Caches is the level from which members forward the requests of caching clients to the cell
+// leader.
 const Caches = 4
 
-// LocalReads is the level from which members promise each other read leases, and answer what they read before from memory.
+// LocalReads is the level from which members grant each other read leases, and answer repeated
+// reads from memory.
 const LocalReads = 3
 
-// ErrRelease ends a node that cannot execute what the others do. Nothing but another release helps: not another start.
+// ErrRelease stops a node that cannot execute the cell's commands. Only another release helps; a
+// restart does not.
 var ErrRelease = errors.New("open the node with the release that the other members run")
 
-// ErrNewer says what to do about something that this release does not know.
+// ErrNewer is the error for data that a newer release wrote and this release does not know.
 var ErrNewer = fmt.Errorf("a newer release wrote it; %w", ErrRelease)
 
-// Early is what a call gets that needs more than the cell's level. Nothing of it is in the log.
+// Early returns the error for a call that needs a higher feature level than the cell has. Such a
+// call never reaches the log.
 func Early(need uint32) error {
-	return fmt.Errorf("%w: the call needs feature level %d, which a cell has when every member runs a release that knows it; upgrade the others first", fault.ErrConflict, need)
+	return fmt.Errorf("%w: the call needs feature level %d, "+
+		"which a cell has when every member runs a release that knows it; upgrade the others first", fault.ErrConflict, need)
 }
 
-// Speaks returns an error if a node of the given level cannot execute what may follow a state.
+// Speaks returns an error if the state's feature level is above level, so that a node of that level
+// could not execute the commands that follow.
 func Speaks(root *state.State, level uint32) error {
 	if need := root.Level(); need > level {
 		return fmt.Errorf("the cell uses feature level %d, this release knows those up to %d; %w", need, level, ErrRelease)
@@ -51,10 +61,12 @@ func Speaks(root *state.State, level uint32) error {
 	return nil
 }
 
-// Apply executes a command of an entry if a node of the given level knows it.
+// Apply executes one command of the log entry l. It returns an error if a node of the given level
+// does not know the command.
 func Apply(m *state.Machine, l *raft.Log, raw []byte, level uint32) (command.Result, error) {
 	if need := command.LevelOf(raw); need > level {
-		return command.Result{}, fmt.Errorf("a command of feature level %d, this release knows those up to %d; %w", need, level, ErrNewer)
+		return command.Result{}, fmt.Errorf("a command of feature level %d, this release knows those up to %d; %w",
+			need, level, ErrNewer)
 	}
 	r, err := m.Apply(l.Index, l.Term, raw)
 	if err != nil {
@@ -63,7 +75,8 @@ func Apply(m *state.Machine, l *raft.Log, raw []byte, level uint32) (command.Res
 	return r, err
 }
 
-// Undecodable says whether an entry is of another release or damaged.
+// Undecodable classifies an error from decoding a log entry. It adds ErrNewer if a newer release
+// wrote the entry, and otherwise ErrCorrupt.
 func Undecodable(err error) error {
 	if errors.Is(err, command.ErrKind) || errors.Is(err, command.ErrVersion) {
 		return fmt.Errorf("%w; %w", err, ErrNewer)

@@ -37,7 +37,8 @@ func TestSpeaks(t *testing.T) {
 	}
 }
 
-// A command that the node's level has is executed; one beyond it leaves no trace, whatever this binary could do with it.
+// A command that the node's level has is executed; one beyond it leaves no trace, whatever this
+// binary could do with it.
 func TestApply(t *testing.T) {
 	for _, kind := range []command.Kind{command.KindBarrier, command.KindClearLeftovers, command.KindProbe} {
 		raw := command.Append(nil, &command.Command{Kind: kind})

@@ -2,58 +2,62 @@ package watch
 
 import "github.com/chubbygo/chubby/internal/state"
 
-// history is events in their order, by value. They are numbered as they come; the oldest go first, and their room is used
-// again. So whoever takes an event takes a copy, under the hub's lock.
+// history is a queue of recent events, stored by value and numbered in order. The oldest are
+// dropped first, and their memory is reused. So a reader must copy an event while it holds the
+// hub's mutex.
 type history struct {
-	first, end uint64  // numbers of the oldest event, and of the next
-	rooms      []*room // number n is in rooms[n/roomEvents-first/roomEvents]
-	spare      *room   // the one that became empty last
+	first, end uint64        // number of the oldest event, and of the next event to be added
+	chunks     []*eventChunk // event n is in chunks[n/chunkEvents-first/chunkEvents]
+	spare      *eventChunk   // the last chunk that became empty, kept for reuse
 }
 
-const roomEvents = 128
+const chunkEvents = 128
 
-type room [roomEvents]state.Event
+type eventChunk [chunkEvents]state.Event
 
 func (h *history) at(number uint64) *state.Event {
-	return &h.rooms[number/roomEvents-h.first/roomEvents][number%roomEvents]
+	return &h.chunks[number/chunkEvents-h.first/chunkEvents][number%chunkEvents]
 }
 
-// add takes a copy of an event in and gives its number.
+// add appends a copy of e to the history and returns its number.
 func (h *history) add(e *state.Event) uint64 {
 	number := h.end
-	if number/roomEvents-h.first/roomEvents == uint64(len(h.rooms)) {
+	if number/chunkEvents-h.first/chunkEvents == uint64(len(h.chunks)) {
 		if h.spare == nil {
-			h.spare = new(room)
+			h.spare = new(eventChunk)
 		}
-		h.rooms, h.spare = append(h.rooms, h.spare), nil
+		h.chunks, h.spare = append(h.chunks, h.spare), nil
 	}
 	h.end++
 	*h.at(number) = *e
 	return number
 }
 
-// drop forgets the oldest event.
-func (h *history) drop() {
-	*h.at(h.first) = state.Event{} // what it refers to need not stay
-	if h.first++; h.first%roomEvents == 0 {
-		h.spare, h.rooms[0] = h.rooms[0], nil
-		h.rooms = h.rooms[1:]
+// dropOldest removes the oldest event.
+func (h *history) dropOldest() {
+	*h.at(h.first) = state.Event{} // lets the garbage collector free the event's contents
+	h.first++
+	if h.first%chunkEvents == 0 {
+		h.spare, h.chunks[0] = h.chunks[0], nil
+		h.chunks = h.chunks[1:]
 	}
 }
 
 // clear forgets all events.
 func (h *history) clear() { *h = history{first: h.end, end: h.end} }
 
-// from appends to buf the events of one revision, that of the event with number next, and gives the number after them.
-func (h *history) from(next uint64, buf []state.Event) ([]state.Event, uint64) {
+// appendRevision appends to buf the event with the number next, and the following events of the
+// same revision. It also returns the number after them.
+func (h *history) appendRevision(next uint64, buf []state.Event) ([]state.Event, uint64) {
 	for revision := h.at(next).Revision; next < h.end && h.at(next).Revision == revision; next++ {
 		buf = append(buf, *h.at(next))
 	}
 	return buf, next
 }
 
-// of is from for the events of a topic, in whose log next is a place.
-func (h *history) of(log *places, next uint64, buf []state.Event) ([]state.Event, uint64) {
+// appendTopicRevision is like appendRevision, but takes only the events in a topic's log. next and
+// the returned number are positions in that log.
+func (h *history) appendTopicRevision(log *topicLog, next uint64, buf []state.Event) ([]state.Event, uint64) {
 	rest := log.numbers[next-log.first:]
 	revision := h.at(rest[0]).Revision
 	for _, number := range rest {
@@ -67,26 +71,29 @@ func (h *history) of(log *places, next uint64, buf []state.Event) ([]state.Event
 	return buf, next
 }
 
-// places is where the events of a topic are in the history. They are numbered for themselves as they come.
-type places struct {
-	first   uint64 // number of numbers[0]
+// topicLog lists the history's numbers of the events that concern one topic. Positions in the log
+// count from the creation of the topic.
+type topicLog struct {
+	first   uint64 // position of numbers[0]
 	numbers []uint64
 }
 
-func (l *places) end() uint64 { return l.first + uint64(len(l.numbers)) }
+func (l *topicLog) end() uint64 { return l.first + uint64(len(l.numbers)) }
 
-func (l *places) add(number uint64) { l.numbers = append(l.numbers, number) }
+func (l *topicLog) add(number uint64) { l.numbers = append(l.numbers, number) }
 
-// drop forgets the oldest event.
-func (l *places) drop() {
+// dropOldest removes the oldest event.
+func (l *topicLog) dropOldest() {
 	l.first++
-	if l.numbers = l.numbers[1:]; len(l.numbers) == 0 {
-		l.numbers = nil // the array behind it
+	l.numbers = l.numbers[1:]
+	if len(l.numbers) == 0 {
+		l.numbers = nil // frees the underlying array
 	}
 }
 
 // clear forgets all events.
-func (l *places) clear() { l.first, l.numbers = l.end(), nil }
+func (l *topicLog) clear() { l.first, l.numbers = l.end(), nil }
 
-// miss forgets all events and one that never came, so that whoever has taken everything has lagged too.
-func (l *places) miss() { l.first, l.numbers = l.end()+1, nil }
+// markGap empties the topic's log and skips one position, so that every watch of the topic has
+// lagged, even one that had read all events.
+func (l *topicLog) markGap() { l.first, l.numbers = l.end()+1, nil }

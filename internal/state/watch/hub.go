@@ -10,69 +10,73 @@ import (
 	"sync"
 
 	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/base/life"
 	"github.com/chubbygo/chubby/internal/state"
 )
 
-// The way of an event:
+// An event travels like this:
 //
-//	fsm.ApplyBatch          raft's FSM goroutine: the new root is readable
-//	  watchHub.publish        the events go into the history, and into the log of each topic that they concern
-//	watchHub.run            one goroutine of the node: wakes those who wait for a topic
-//	watch.next              the watcher's goroutine: takes what its topic's log has from its own place on
+//	fsm.ApplyBatch   raft's FSM goroutine makes the new state readable
+//	  Hub.Publish      and adds the events to the history and to the logs of their topics
+//	Hub.Run          one goroutine of the node wakes the watchers of these topics
+//	Watch.Next       the watcher's goroutine reads its topic's log from its own position
 //
-// Nothing is kept for one watch but its place, so a watcher that is slow, or never loops, costs nothing and holds up
-// nobody. What it has not taken yet stands in the history that all share. When the history forgets it, the watch has
-// lagged.
+// A watch keeps only its position, so a slow or idle watcher costs nothing and blocks nobody. Its
+// unread events are in the history that all watches share. When the history drops one of them, the
+// watch has lagged.
 
-// watchHub has the watches of one node and the events of the node's recent past.
+// Hub holds the watches of one node and the node's recent events.
 type Hub struct {
-	limit int64         // what the history may hold, in bytes
-	news  chan struct{} // cap 1: dirty is not empty
+	limit       int64         // most bytes that the history may hold
+	dirtySignal chan struct{} // signals Run that mu.dirty is not empty; capacity 1
 
-	// Readers are watchers that take events. Only publish, registration and the end of a watch write.
+	// Watchers hold the read lock while they take events. Publishing, waking, and adding or
+	// removing a watch need the write lock.
 	mu struct {
 		sync.RWMutex
-		revision  uint64 // every event up to it has been published
-		forgotten uint64 // those up to it are not remembered
-		era       uint64 // counts the states that came without their events
-		jump      uint64 // revision of the last of these
-		leaders   uint64 // counts the changes of the cell leader
-		history   history
-		bytes     int64 // of history, about
-		burst     burst // the revision that takes the most of it, if that is much
-		gaps      []gap // revisions after forgotten that were too large for it
-		topics    map[Key]*topic
-		recursive int // topics of recursive watches
-		watches   int
-		dirty     []*topic      // their watchers are to be woken
-		all       chan struct{} // closed and replaced when era or leaders changed
+		revision      uint64 // all events up to this revision have been published
+		forgotten     uint64 // events up to this revision have left the history
+		jumps         uint64 // counts the states that were installed without their events (Jumped)
+		jumpRevision  uint64 // revision of the last state that was installed without events
+		leaderChanges uint64 // counts the changes of the cell leader
+		history       history
+		bytes         int64 // approximate size of the history
+		burst         burst // the largest revision in the history, if it is very large
+		gaps          []gap // revisions after forgotten that were too large for the history
+		topics        map[Key]*topic
+		recursive     int // number of recursive topics
+		watches       int
+		dirty         []*topic      // topics whose watchers Run must wake
+		broadcast     chan struct{} // closed and replaced when jumps or leaderChanges grows
 	}
 }
 
-// watchHistoryBytes bounds what a node remembers of the past: some 40,000 changes of small entries. The contents count
-// whole, though those that are still in the state take no memory of their own.
+// HistoryBytes limits the history of a node, to some 40,000 changes of small entries. Contents
+// count in full, even if they share their memory with the state.
 const HistoryBytes = 16 << 20
 
-// eventBytes is about what an event takes beside its path and contents, with the record of the entry and its places in topics.
-const eventBytes = 256
+// eventOverheadBytes estimates the memory of an event without its path and contents. It includes
+// the entry's record and the event's positions in the logs of topics.
+const eventOverheadBytes = 256
 
-// burst is a revision with very many events: a tree was deleted. It has room of its own, up to as much again as the history,
-// so that it does not push out what others have had no time to take.
+// burst is a revision with very many events, such as the deletion of a tree. It gets extra space,
+// up to the history's limit again, so that it does not push out events that other watchers have had
+// no time to read.
 type burst struct {
 	revision uint64
 	bytes    int64
 }
 
-// gap is a revision with more events than the history may hold. They are given to nobody, and only those who want them
-// have lagged.
+// gap is a revision with more events than the history may hold. No watch receives these events.
+// Only the watches that they concern have lagged.
 type gap struct {
 	revision uint64
-	below    Key // all of them are there
+	subtree  Key // the smallest subtree that contains all events of the revision
 }
 
-func eventSize(e *state.Event) int64 { return eventBytes + e.Bytes() }
+func eventSize(e *state.Event) int64 { return eventOverheadBytes + e.Bytes() }
 
-// topicKey is what one can watch.
+// Key identifies a topic: a watched path, recursive or not.
 type Key struct {
 	Path      string
 	Recursive bool // the entry and everything below; else the entry and its direct children
@@ -89,29 +93,31 @@ func (k Key) covers(path string) bool {
 	return k.Path == "/" || strings.HasPrefix(path, k.Path) && path[len(k.Path)] == '/'
 }
 
-// parentPath is the directory that has the entry at path; the root is its own.
+// Parent returns the directory that contains path. The parent of the root is the root.
 func Parent(path string) string { return path[:max(1, strings.LastIndexByte(path, '/'))] }
 
-// topic is what is being watched, by any number of watches. It begins with its first and ends with its last.
+// topic is a watched path, shared by all watches with the same Key. It exists from the registration
+// of its first watch until its last watch is closed.
 type topic struct {
 	key     Key
 	watches int
-	log     places        // what the history remembers and concerns the topic, since it began
-	changed chan struct{} // closed by the hub's goroutine when there is more
+	log     topicLog      // the topic's events that are still in the history
+	changed chan struct{} // closed and replaced by Hub.Run when the topic has new events
 	dirty   bool
 }
 
-// newWatchHub begins with the revision of a state to which no event has led.
+// NewHub returns a hub with an empty history that starts at the given revision. limit is the size
+// of the history in bytes.
 func NewHub(revision uint64, limit int64) *Hub {
-	h := &Hub{limit: limit, news: make(chan struct{}, 1)}
+	h := &Hub{limit: limit, dirtySignal: make(chan struct{}, 1)}
 	h.mu.revision = revision
 	h.mu.topics = make(map[Key]*topic)
-	h.mu.all = make(chan struct{})
+	h.mu.broadcast = make(chan struct{})
 	return h
 }
 
-// Publish takes in the events that led to a revision, all of them at once. The fsm calls it when that revision is
-// readable. What it costs depends on the depth of the paths and not on the number of watches.
+// Publish adds, in one step, all events that led to revision. The fsm calls it when that revision
+// is readable. Its cost depends on the depth of the paths, not on the number of watches.
 func (h *Hub) Publish(revision uint64, events []state.Event) {
 	h.mu.Lock()
 	for len(events) > 0 {
@@ -122,9 +128,9 @@ func (h *Hub) Publish(revision uint64, events []state.Event) {
 			}
 		}
 		if size > h.limit {
-			h.miss(events[:n])
+			h.recordGap(events[:n])
 		} else {
-			h.take(events[:n])
+			h.addRevision(events[:n])
 			if size > max(h.limit/8, h.mu.burst.bytes) {
 				h.mu.burst = burst{events[0].Revision, size}
 			}
@@ -132,67 +138,67 @@ func (h *Hub) Publish(revision uint64, events []state.Event) {
 		events = events[n:]
 	}
 	h.mu.revision = revision
-	h.forget()
-	tell := len(h.mu.dirty) > 0
+	h.trimHistory()
+	hasDirty := len(h.mu.dirty) > 0
 	h.mu.Unlock()
-	if tell {
-		select {
-		case h.news <- struct{}{}:
-		default:
-		}
+	if hasDirty {
+		life.Wake(h.dirtySignal)
 	}
 }
 
-// take adds the events of one revision. Called with mu held.
-func (h *Hub) take(events []state.Event) {
+// addRevision adds the events of one revision to the history and to the logs of their topics. The
+// caller holds h.mu.
+func (h *Hub) addRevision(events []state.Event) {
 	for i := range events {
 		if events[i].Kind > state.ACLChanged {
-			continue // the cell's own affair
+			continue // an internal event, which watches do not see
 		}
 		number := h.mu.history.add(&events[i])
 		h.mu.bytes += eventSize(&events[i])
-		h.concerned(events[i].Path, func(t *topic) {
+		h.forEachTopic(events[i].Path, func(t *topic) {
 			t.log.add(number)
-			h.wake(t)
+			h.markDirty(t)
 		})
 	}
 }
 
-// miss notes that the events of one revision are too many to be remembered. Called with mu held.
-func (h *Hub) miss(events []state.Event) {
-	below := Key{Recursive: true}
+// recordGap records a revision whose events are too many for the history. The watches that these
+// events concern have lagged. The caller holds h.mu.
+func (h *Hub) recordGap(events []state.Event) {
+	subtree := Key{Recursive: true}
 	for i := range events {
 		if events[i].Kind > state.ACLChanged {
 			continue
 		}
 		path := events[i].Path
-		for below.Path = cmp.Or(below.Path, path); !below.covers(path); {
-			below.Path = Parent(below.Path)
+		for subtree.Path = cmp.Or(subtree.Path, path); !subtree.covers(path); {
+			subtree.Path = Parent(subtree.Path)
 		}
-		h.concerned(path, func(t *topic) {
-			t.log.miss()
-			h.wake(t)
+		h.forEachTopic(path, func(t *topic) {
+			t.log.markGap()
+			h.markDirty(t)
 		})
 	}
-	h.mu.gaps = append(h.mu.gaps, gap{events[0].Revision, below})
+	h.mu.gaps = append(h.mu.gaps, gap{events[0].Revision, subtree})
 }
 
-// wake has a topic's watchers woken by Run. Called with mu held.
-func (h *Hub) wake(t *topic) {
+// markDirty queues the topic, so that Run wakes its watchers. The caller holds h.mu.
+func (h *Hub) markDirty(t *topic) {
 	if !t.dirty {
 		t.dirty = true
 		h.mu.dirty = append(h.mu.dirty, t)
 	}
 }
 
-// forget drops the oldest events until the others have room. Called with mu held.
-func (h *Hub) forget() {
+// trimHistory drops the oldest events until the history is within its limit. The caller holds h.mu.
+func (h *Hub) trimHistory() {
 	for h.mu.bytes > h.limit+h.mu.burst.bytes {
 		number := h.mu.history.first
 		e := h.mu.history.at(number)
-		h.concerned(e.Path, func(t *topic) {
-			if len(t.log.numbers) > 0 && t.log.numbers[0] == number { // else the topic is younger than the event
-				t.log.drop()
+		h.forEachTopic(e.Path, func(t *topic) {
+			// A topic that was created after the event does not have it in its log.
+			if len(t.log.numbers) > 0 && t.log.numbers[0] == number {
+				t.log.dropOldest()
 			}
 		})
 		h.mu.bytes -= eventSize(e)
@@ -200,7 +206,7 @@ func (h *Hub) forget() {
 		if e.Revision >= h.mu.burst.revision {
 			h.mu.burst = burst{}
 		}
-		h.mu.history.drop() // and with it e
+		h.mu.history.dropOldest() // invalidates e
 	}
 	h.mu.gaps = slices.DeleteFunc(h.mu.gaps, func(g gap) bool { return g.revision <= h.mu.forgotten })
 }
@@ -211,8 +217,8 @@ func (h *Hub) Pause() (release func()) {
 	return h.mu.RUnlock
 }
 
-// concerned calls f for each topic to which an event at path belongs. Called with mu held.
-func (h *Hub) concerned(path string, f func(*topic)) {
+// forEachTopic calls f for each topic to which an event at path belongs. The caller holds h.mu.
+func (h *Hub) forEachTopic(path string, f func(*topic)) {
 	if len(h.mu.topics) == 0 {
 		return
 	}
@@ -236,13 +242,13 @@ func (h *Hub) concerned(path string, f func(*topic)) {
 	}
 }
 
-// Run wakes watchers until ctx ends. It is a goroutine of its own because one topic may have thousands of them, and
-// waking them would keep the fsm from the next entry.
+// Run wakes watchers until ctx ends. It has its own goroutine because one topic may have thousands
+// of watchers, and waking them would delay the fsm's next entry.
 func (h *Hub) Run(ctx context.Context) {
 	var wake []chan struct{}
 	for {
 		select {
-		case <-h.news:
+		case <-h.dirtySignal:
 		case <-ctx.Done():
 			return
 		}
@@ -262,18 +268,19 @@ func (h *Hub) Run(ctx context.Context) {
 	}
 }
 
-// Jumped is called by the fsm when a state has become readable whose events this node never saw. It ends the watches that
-// wanted some of them and forgets the past. One that was registered meanwhile, at the new state, goes on.
+// Jumped is called by the fsm when a state has become readable whose events this node never saw, as
+// after a snapshot. It empties the history, and the watches that needed those events have lagged. A
+// watch that was already registered at the new state continues.
 func (h *Hub) Jumped(revision uint64) {
 	h.mu.Lock()
-	h.mu.era++
-	h.mu.jump, h.mu.revision, h.mu.forgotten = revision, revision, revision
+	h.mu.jumps++
+	h.mu.jumpRevision, h.mu.revision, h.mu.forgotten = revision, revision, revision
 	h.mu.history.clear()
 	h.mu.bytes, h.mu.burst, h.mu.gaps = 0, burst{}, nil
 	for _, t := range h.mu.topics {
 		t.log.clear()
 	}
-	all := h.renewAll()
+	all := h.replaceBroadcast()
 	h.mu.Unlock()
 	close(all)
 }
@@ -281,66 +288,76 @@ func (h *Hub) Jumped(revision uint64) {
 // LeaderChanged tells every watch that another node leads the cell.
 func (h *Hub) LeaderChanged() {
 	h.mu.Lock()
-	h.mu.leaders++
-	all := h.renewAll()
+	h.mu.leaderChanges++
+	all := h.replaceBroadcast()
 	h.mu.Unlock()
 	close(all)
 }
 
-// renewAll gives the channel on which all watchers wait, to be closed without mu. Called with mu held.
-func (h *Hub) renewAll() chan struct{} {
-	all := h.mu.all
-	h.mu.all = make(chan struct{})
+// replaceBroadcast replaces the channel on which all watchers wait, and returns the old one. The
+// caller holds h.mu, and closes the old channel after unlocking.
+func (h *Hub) replaceBroadcast() chan struct{} {
+	all := h.mu.broadcast
+	h.mu.broadcast = make(chan struct{})
 	return all
 }
 
+// Count returns the number of registered watches.
 func (h *Hub) Count() int {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
 	return h.mu.watches
 }
 
-// Watch is a place in the log of a topic. It belongs to the goroutine that loops over it, except for close.
+// Watch is a position in the log of a topic. One goroutine uses it, but any may call Close.
 type Watch struct {
 	hub   *Hub
 	topic *topic
-	once  sync.Once // of close
+	once  sync.Once // makes Close idempotent
 
-	from    uint64 // events of earlier revisions are not for it
-	Done    uint64 // next has given out all that concerns it up to this revision
-	era     uint64 // those of the hub that it knows
-	leaders uint64
-	past    uint64 // numbers in the hub's history: what came before the registration, and is wanted, lies between
-	pastEnd uint64
-	place   uint64        // number in the topic's log
-	Found   []state.Event // what next found: copies, since the history uses its room again
+	from          uint64 // the first revision that the watch wants
+	Done          uint64 // Next has returned all events of the watch up to this revision
+	jumps         uint64 // the hub's count of jumps when the watch last checked
+	leaderChanges uint64 // the hub's count of leader changes when the watch last checked
+
+	// The history's events from past up to pastEnd were published before the registration, and the
+	// watch has yet to scan them.
+	past, pastEnd uint64
+
+	position uint64        // position of the next event in the topic's log
+	Found    []state.Event // the events that Next found; copies, since the history reuses its memory
 }
 
-// Register makes a watch for revisions from the given one on; 0 means what comes after seen, a revision that is readable
-// here. With fewer watches than limit, it fails only if the past that it should begin with is not remembered.
+// Register adds a watch for the revisions from the given one on. If from is 0, the watch starts
+// after seen, a revision that is readable on this node. It returns ErrOverloaded if the hub has
+// limit watches already, and ErrLagged if it cannot deliver the events since from.
 func (h *Hub) Register(key Key, from, seen uint64, limit int) (*Watch, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.mu.watches >= limit {
 		return nil, fmt.Errorf("%w: %d watches on this node; end some, or raise Limits.Watchers", fault.ErrOverloaded, h.mu.watches)
 	}
-	// The root is readable before its events are published, so seen may be ahead.
+	// A state is readable before its events are published, so seen may be ahead of the hub.
 	now := max(seen, h.mu.revision)
 	switch {
 	case from == 0:
 		from = now + 1
 	case from <= h.mu.forgotten:
-		return nil, fmt.Errorf("%w: revision %d is wanted, and those up to %d are not remembered here; read the state, which is at %d, and watch from %d",
+		return nil, fmt.Errorf("%w: revision %d is wanted, and those up to %d are not remembered here; "+
+			"read the state, which is at %d, and watch from %d",
 			fault.ErrLagged, from, h.mu.forgotten, now, now+1)
 	case from > now+1:
-		// Whoever has watched this epoch has seen the present revision at most. One that has seen more comes from before a
-		// restore, and waiting until the cell is there again would hide from it what happened since.
-		return nil, fmt.Errorf("%w: revision %d is wanted, and the cell is at %d, so that one is of another epoch; read the state, and watch from %d",
+		// A watcher of this epoch has seen at most the current revision. A watcher that has seen
+		// more comes from before a restore. If it waited until the cell reaches its revision, it
+		// would miss all changes until then.
+		return nil, fmt.Errorf("%w: revision %d is wanted, and the cell is at %d, so that one is of another epoch; "+
+			"read the state, and watch from %d",
 			fault.ErrLagged, from, now, now+1)
 	}
 	for _, g := range h.mu.gaps {
-		if from <= g.revision && (g.below.covers(key.Path) || Key{key.Path, true}.covers(g.below.Path)) {
-			return nil, fmt.Errorf("%w: revision %d is wanted, and those of %d were too many to be remembered; read the state, which is at %d, and watch from %d",
+		if from <= g.revision && (g.subtree.covers(key.Path) || Key{key.Path, true}.covers(g.subtree.Path)) {
+			return nil, fmt.Errorf("%w: revision %d is wanted, and those of %d were too many to be remembered; "+
+				"read the state, which is at %d, and watch from %d",
 				fault.ErrLagged, from, g.revision, now, now+1)
 		}
 	}
@@ -354,9 +371,19 @@ func (h *Hub) Register(key Key, from, seen uint64, limit int) (*Watch, error) {
 	}
 	t.watches++
 	h.mu.watches++
-	w := &Watch{hub: h, topic: t, from: from, Done: from - 1, era: h.mu.era, leaders: h.mu.leaders, place: t.log.end()}
+	w := &Watch{
+		hub:           h,
+		topic:         t,
+		from:          from,
+		Done:          from - 1,
+		jumps:         h.mu.jumps,
+		leaderChanges: h.mu.leaderChanges,
+		position:      t.log.end(),
+	}
 	past := &h.mu.history
-	i := sort.Search(int(past.end-past.first), func(i int) bool { return past.at(past.first+uint64(i)).Revision >= from })
+	i := sort.Search(int(past.end-past.first), func(i int) bool {
+		return past.at(past.first+uint64(i)).Revision >= from
+	})
 	w.past, w.pastEnd = past.first+uint64(i), past.end
 	return w, nil
 }
@@ -368,7 +395,8 @@ func (w *Watch) Close() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.mu.watches--
-		if t.watches--; t.watches == 0 {
+		t.watches--
+		if t.watches == 0 {
 			delete(h.mu.topics, t.key)
 			if t.key.Recursive {
 				h.mu.recursive--
@@ -377,41 +405,45 @@ func (w *Watch) Close() {
 	})
 }
 
-// Rejoin goes on from now, past all that was missed.
+// Rejoin moves the watch to the current revision, skipping all events that it has missed.
 func (w *Watch) Rejoin() {
 	h := w.hub
 	h.mu.RLock()
 	defer h.mu.RUnlock()
 	w.from, w.Done = h.mu.revision+1, h.mu.revision
-	w.era, w.leaders = h.mu.era, h.mu.leaders
+	w.jumps, w.leaderChanges = h.mu.jumps, h.mu.leaderChanges
 	w.past, w.pastEnd = 0, 0
-	w.place = w.topic.log.end()
+	w.position = w.topic.log.end()
 }
 
-// scanMax is how many revisions of the past a watcher looks through before it lets others at the hub.
-const scanMax = 256
+// scanRevisionsMax is how many past revisions a watcher scans before it releases the hub's mutex.
+const scanRevisionsMax = 256
 
-// foundMax is the most events for which a watch keeps room; one revision can have a whole tree of them.
-const foundMax = 256
+// foundCapacityMax is the largest buffer, in events, that a watch keeps for reuse. One revision can
+// have the events of a whole tree.
+const foundCapacityMax = 256
 
-// Next waits for what concerns the watch: the events of one revision, in found until the next call, or led: the leader of
-// the cell changed. It returns ErrLagged, the error of ctx, or, once stopping is closed, why.
-func (w *Watch) Next(ctx context.Context, stopping <-chan struct{}, why func() error) (led bool, err error) {
+// Next waits for the watch's events of the next revision, and leaves them in Found until the next
+// call. If the cell leader has changed, it reports leaderChanged instead. It returns ErrLagged, the
+// error of ctx, or the result of stopCause once stopping is closed.
+func (w *Watch) Next(
+	ctx context.Context, stopping <-chan struct{}, stopCause func() error,
+) (leaderChanged bool, err error) {
 	for {
 		if err := ctx.Err(); err != nil {
 			return false, err
 		}
 		select {
 		case <-stopping:
-			return false, why()
+			return false, stopCause()
 		default:
 		}
-		led, changed, all, err := w.Look()
-		if err != nil || led || len(w.Found) > 0 {
-			return led, err
+		leaderChanged, changed, all, err := w.Poll()
+		if err != nil || leaderChanged || len(w.Found) > 0 {
+			return leaderChanged, err
 		}
 		if changed == nil {
-			continue // the past is long
+			continue // more past revisions remain to be scanned
 		}
 		select {
 		case <-changed:
@@ -422,45 +454,50 @@ func (w *Watch) Next(ctx context.Context, stopping <-chan struct{}, why func() e
 	}
 }
 
-// Look is next without waiting. If it finds nothing it gives what to wait for, or nil where it should go on looking.
-func (w *Watch) Look() (led bool, changed, all <-chan struct{}, err error) {
-	// What was found last time must not stay in memory while nothing happens.
+// Poll is like Next, but does not wait. If it finds nothing, it returns the channels to wait on, or
+// nil channels if the caller should call it again at once.
+func (w *Watch) Poll() (leaderChanged bool, changed, all <-chan struct{}, err error) {
+	// Do not keep the previous events in memory while the watch is idle.
 	clear(w.Found)
-	if w.Found = w.Found[:0]; cap(w.Found) > foundMax {
+	w.Found = w.Found[:0]
+	if cap(w.Found) > foundCapacityMax {
 		w.Found = nil
 	}
 	h := w.hub
 	h.mu.RLock()
 	defer h.mu.RUnlock()
 	history, log := &h.mu.history, &w.topic.log
-	if w.Done >= h.mu.jump {
-		w.era = h.mu.era
+	if w.Done >= h.mu.jumpRevision {
+		w.jumps = h.mu.jumps
 	}
-	if w.era != h.mu.era || w.past < w.pastEnd && w.past < history.first || w.place < log.first {
-		return false, nil, nil, fmt.Errorf("%w: those from revision %d on; read the state, which is at %d, and watch from %d",
+	pastDropped := w.past < w.pastEnd && w.past < history.first
+	if w.jumps != h.mu.jumps || pastDropped || w.position < log.first {
+		return false, nil, nil, fmt.Errorf(
+			"%w: those from revision %d on; read the state, which is at %d, and watch from %d",
 			fault.ErrLagged, w.Done+1, h.mu.revision, h.mu.revision+1)
 	}
-	if w.past == w.pastEnd && w.place == log.end() {
+	if w.past == w.pastEnd && w.position == log.end() {
 		w.Done = max(w.Done, h.mu.revision)
 	}
-	if w.leaders != h.mu.leaders {
-		w.leaders = h.mu.leaders
+	if w.leaderChanges != h.mu.leaderChanges {
+		w.leaderChanges = h.mu.leaderChanges
 		return true, nil, nil, nil
 	}
 	for i := 0; w.past < w.pastEnd && len(w.Found) == 0; i++ {
-		if i == scanMax {
+		if i == scanRevisionsMax {
 			return false, nil, nil, nil
 		}
-		w.Found, w.past = history.from(w.past, w.Found)
+		w.Found, w.past = history.appendRevision(w.past, w.Found)
 		w.Done = w.Found[0].Revision
 		w.Found = slices.DeleteFunc(w.Found, func(e state.Event) bool { return !w.topic.key.covers(e.Path) })
 	}
-	for w.place < log.end() && len(w.Found) == 0 {
-		w.Found, w.place = history.of(log, w.place, w.Found)
+	for w.position < log.end() && len(w.Found) == 0 {
+		w.Found, w.position = history.appendTopicRevision(log, w.position, w.Found)
 		w.Done = max(w.Done, w.Found[0].Revision)
-		if w.Found[0].Revision < w.from { // readable when the watch was made, and published since
+		// Skip a revision that was readable before the registration and published after it.
+		if w.Found[0].Revision < w.from {
 			w.Found = w.Found[:0]
 		}
 	}
-	return false, w.topic.changed, h.mu.all, nil
+	return false, w.topic.changed, h.mu.broadcast, nil
 }

@@ -12,9 +12,10 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// TestWatchHubModel has watches begin, look and end at random while revisions of several events are published, the leader
-// changes and snapshots come, with a history of a few events only. Each watch is compared with the list of everything: it
-// gets exactly what concerns it, whole revisions at a time, or is told that it lagged, which it must have.
+// TestWatchHubModel has watches begin, look and end at random while revisions of several events are
+// published, the leader changes and snapshots come, with a history of a few events only. Each watch
+// is compared with the list of everything: it gets exactly what concerns it, whole revisions at a
+// time, or is told that it lagged, which it must have.
 func TestWatchHubModel(t *testing.T) {
 	for seed := range uint64(200) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { hubModel(t, rand.New(rand.NewPCG(seed, 0))) })
@@ -31,7 +32,7 @@ type modelWatch struct {
 }
 
 func hubModel(t *testing.T, rng *rand.Rand) {
-	const limit = 30 * (eventBytes + 8)
+	const limit = 30 * (eventOverheadBytes + 8)
 	h := NewHub(1, limit)
 	paths := []string{"/", "/a", "/a/b", "/a/b/c", "/a/bb", "/ab", "/a/b/c/d"}
 	var all []state.Event // everything since the last snapshot
@@ -63,11 +64,12 @@ func hubModel(t *testing.T, rng *rand.Rand) {
 			if !slices.Equal(w.Found, w.found) {
 				t.Fatalf("watch of %+v found %v, which became %v", w.topic.key, w.found, w.Found)
 			}
-			led, changed, _, err := w.Look()
+			led, changed, _, err := w.Poll()
 			w.found = slices.Clone(w.Found)
 			switch due := want(w); {
 			case err != nil:
-				// It may lag only if something was forgotten that it was to give, or of the past that it had not looked through.
+				// It may lag only if something was forgotten that it was to give, or of the past
+				// that it had not looked through.
 				forgotten := len(due) > 0 && due[0].Revision < oldest() || w.past < w.pastEnd && w.next < oldest()
 				if !errors.Is(err, fault.ErrLagged) || !w.jumped && !forgotten {
 					t.Fatalf("watch of %+v at %d: %v; due %v, remembered from %d", w.topic.key, w.next, err, due, oldest())
@@ -189,8 +191,9 @@ func hubModel(t *testing.T, rng *rand.Rand) {
 	}
 }
 
-// What is seen through the root may be ahead of what was published, for the moment between the two. A watch made in
-// that moment is of what comes after the root, not of what is yet to be published of it.
+// What is seen through the root may be ahead of what was published, for the moment between the two.
+// A watch made in that moment is of what comes after the root, not of what is yet to be published
+// of it.
 func TestWatchHubAhead(t *testing.T) {
 	h := NewHub(1, HistoryBytes)
 	w, err := h.Register(Key{"/", true}, 0, 3, 1)
@@ -198,19 +201,20 @@ func TestWatchHubAhead(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.Publish(3, []state.Event{{Kind: state.Created, Path: "/a", Revision: 2}, {Kind: state.Created, Path: "/b", Revision: 3}})
-	if _, changed, _, err := w.Look(); changed == nil || err != nil || len(w.Found) > 0 {
+	if _, changed, _, err := w.Poll(); changed == nil || err != nil || len(w.Found) > 0 {
 		t.Errorf("found %v, %v, want nothing: it was readable before", w.Found, err)
 	}
 	h.Publish(4, []state.Event{{Kind: state.Created, Path: "/c", Revision: 4}})
-	if _, _, _, err := w.Look(); err != nil || len(w.Found) != 1 || w.Found[0].Path != "/c" {
+	if _, _, _, err := w.Poll(); err != nil || len(w.Found) != 1 || w.Found[0].Path != "/c" {
 		t.Errorf("found %v, %v, want /c", w.Found, err)
 	}
 }
 
-// However many changes there were and however long nobody looked, memory is what the history may hold: neither it, nor
-// the topics, nor a watch that has delivered what it found keep anything older.
+// However many changes there were and however long nobody looked, memory is what the history may
+// hold: neither it, nor the topics, nor a watch that has delivered what it found keep anything
+// older.
 func TestWatchHubForgets(t *testing.T) {
-	const limit = 100 * eventBytes
+	const limit = 100 * eventOverheadBytes
 	h := NewHub(1, limit)
 	var watches []*Watch
 	for _, key := range []Key{{"/", true}, {"/a", true}, {"/a", false}, {"/a/b", false}, {"/quiet", false}} {
@@ -225,10 +229,10 @@ func TestWatchHubForgets(t *testing.T) {
 	}
 	publish(2, "/a/b")
 	for _, w := range watches[:4] {
-		if _, _, _, err := w.Look(); err != nil || len(w.Found) != 1 {
+		if _, _, _, err := w.Poll(); err != nil || len(w.Found) != 1 {
 			t.Fatalf("found %v, %v", w.Found, err)
 		}
-		if _, _, _, err := w.Look(); err != nil || w.Found[:1][0] != (state.Event{}) {
+		if _, _, _, err := w.Poll(); err != nil || w.Found[:1][0] != (state.Event{}) {
 			t.Errorf("%+v keeps %v", w.topic.key, w.Found[:1][0])
 		}
 	}
@@ -247,7 +251,7 @@ func TestWatchHubForgets(t *testing.T) {
 		}
 	}
 	for _, w := range watches {
-		_, _, _, err := w.Look()
+		_, _, _, err := w.Poll()
 		if quiet := w.topic.key.Path == "/quiet"; errors.Is(err, fault.ErrLagged) == quiet {
 			t.Errorf("%+v: %v", w.topic.key, err)
 		}
@@ -273,7 +277,8 @@ func BenchmarkWatchPublish(b *testing.B) {
 	}
 }
 
-// A watch that is registered when a snapshot's state is readable, and before the hub knows of it, misses nothing.
+// A watch that is registered when a snapshot's state is readable, and before the hub knows of it,
+// misses nothing.
 func TestWatchHubJumpAfterRegistration(t *testing.T) {
 	h := NewHub(1, 1<<20)
 	register := func(seen uint64) *Watch {
@@ -286,20 +291,21 @@ func TestWatchHubJumpAfterRegistration(t *testing.T) {
 	early, late := register(1), register(20)
 	h.Jumped(20)
 	h.Publish(21, []state.Event{{Kind: state.Modified, Path: "/a", Revision: 21}})
-	if _, _, _, err := early.Look(); !errors.Is(err, fault.ErrLagged) {
+	if _, _, _, err := early.Poll(); !errors.Is(err, fault.ErrLagged) {
 		t.Errorf("one that missed what led to the snapshot: %v", err)
 	}
-	if _, _, _, err := late.Look(); err != nil || len(late.Found) != 1 || late.Found[0].Revision != 21 {
+	if _, _, _, err := late.Poll(); err != nil || len(late.Found) != 1 || late.Found[0].Revision != 21 {
 		t.Errorf("one that missed nothing: %v, %v", late.Found, err)
 	}
 }
 
-// A tree of very many entries is deleted at once. Whoever watches something else misses nothing, neither what came just
-// before, nor when he comes back for it; whoever watches the tree gets all of it, or is told that it was too much.
+// A tree of very many entries is deleted at once. Whoever watches something else misses nothing,
+// neither what came just before, nor when he comes back for it; whoever watches the tree gets all
+// of it, or is told that it was too much.
 func TestBurst(t *testing.T) {
 	const room = 100 // events
 	for _, entries := range []int{room - 10, room + 10} {
-		h := NewHub(1, room*(eventBytes+8))
+		h := NewHub(1, room*(eventOverheadBytes+8))
 		watch := func(key Key, from uint64) *Watch {
 			w, err := h.Register(key, from, 0, 10)
 			if err != nil {
@@ -323,19 +329,19 @@ func TestBurst(t *testing.T) {
 				if revision == at {
 					continue
 				}
-				if _, _, _, err := w.Look(); err != nil || len(w.Found) != 1 || w.Found[0].Revision != revision {
+				if _, _, _, err := w.Poll(); err != nil || len(w.Found) != 1 || w.Found[0].Revision != revision {
 					t.Errorf("%d entries: a watch of something else at %d: %d events, %v", entries, revision, len(w.Found), err)
 				}
 			}
 		}
-		_, _, _, err := tree.Look()
+		_, _, _, err := tree.Poll()
 		if whole := entries < room; whole && (err != nil || len(tree.Found) != entries) || !whole && !errors.Is(err, fault.ErrLagged) {
 			t.Errorf("%d entries: a watch of the tree: %d events, %v", entries, len(tree.Found), err)
 		}
 		if entries < room {
 			continue
 		}
-		if _, _, _, err := above.Look(); !errors.Is(err, fault.ErrLagged) {
+		if _, _, _, err := above.Poll(); !errors.Is(err, fault.ErrLagged) {
 			t.Errorf("a watch of everything: %v", err)
 		}
 		for _, key := range []Key{{"/t", false}, {"/t/001", false}, {"/", true}} {
