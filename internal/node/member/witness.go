@@ -257,6 +257,8 @@ func (n *Node) findWitnessObstacle(ctx context.Context, leader raft.ServerID, fr
 		return errFormerWitnessVotes // a fourth voter helps only nodes that have its register
 	case fourth && report.Has(wire.WitnessAlone):
 		return errNotHolder // without the leader, two nodes of four voters would be left
+	case fourth && !older:
+		return n.checkFourthVoter(ctx, id)
 	case expected && works:
 		return errWitnessHasNoVote
 	case !needed:
@@ -267,6 +269,20 @@ func (n *Node) findWitnessObstacle(ctx context.Context, leader raft.ServerID, fr
 		return errWitnessUnsure
 	}
 	return n.checkHolder(ctx, id, fresh, !works && !older)
+}
+
+// checkFourthVoter returns nil if the witness, as a fourth voter, would help to elect a successor
+// of the cell leader. For that the register must name two holders. The leader's report does not
+// prove it: a leader stops being alone before its write, which may fail, and it reports nothing of
+// a witness whose removal it has begun.
+func (n *Node) checkFourthVoter(ctx context.Context, id raft.ServerID) error {
+	if err := n.opts.Witness.Look(ctx, id, n.server, 0); err != nil {
+		return errFormerWitnessVotes
+	}
+	if n.opts.Witness.View().Alone() != "" {
+		return errNotHolder
+	}
+	return nil
 }
 
 // checkHolder returns nil if the register names this follower as a holder and takes its writes.

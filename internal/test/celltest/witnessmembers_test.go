@@ -1,6 +1,8 @@
 package celltest
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -131,6 +133,30 @@ func TestWitnessAloneKeepsThirdNodeUnready(t *testing.T) {
 		p.Crash(p.Index(p.Leader()))
 		mustSet(t, third, "/a", "1")
 	})
+}
+
+// The leader has stopped being alone, but the register has refused that write and still names only
+// the leader. A third node must not be ready while this witness is a fourth voter.
+func TestWitnessOutOfDateKeepsThirdNodeUnready(t *testing.T) {
+	for at := time.Duration(0); at < 200*time.Millisecond; at += 70 * time.Millisecond {
+		inPair(t, func(t *testing.T, p testPair) {
+			p.Partition([]int{p.other})
+			p.store.await(t, 1)
+			p.store.setGate(func(_ context.Context, _ string, writes bool) error {
+				if writes {
+					return errors.New("refused")
+				}
+				return nil
+			})
+			p.Heal()
+			time.Sleep(time.Second + at)
+			third := p.Node(p.Add())
+			awaitReady(t, third)
+			p.Crash(p.Index(p.Leader()))
+			p.store.setGate(nil)
+			mustSet(t, third, "/a", "1")
+		})
+	}
 }
 
 // Two replicas without disks are both restarted, and found a new cell. It takes the register over.
