@@ -22,8 +22,9 @@ func main() {
 	id, peers := os.Args[1], map[string]string{"a": "127.0.0.1:7101", "b": "127.0.0.1:7102", "c": "127.0.0.1:7103"}
 	node, err := chubby.Open(chubby.Options{
 		ID: id, Listen: peers[id], Peers: peers,
-		Dir:    "state-" + id, // its own, and kept: a process that comes back without it is a stranger to the others
-		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
+		Dir:            "state-" + id, // its own, and kept: a process that comes back without it is a stranger to the others
+		ReleaseOnCrash: true,          // a process that crashes in a job does not hold up the next run
+		Logger:         slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 	})
 	if err != nil {
 		log.Fatal(err)

@@ -5,7 +5,7 @@
 //	for id in a b c; do ./replicas $id 2>$id.log & done
 //
 // The leader prints a line every second, with the number of its process. End it with kill -9 and that number, and another
-// process continues within 3 s, with a larger fencing token. docs/guide.md has a whole service.
+// process continues with a larger fencing token: on Linux at once, elsewhere within 3 s. docs/guide.md has a whole service.
 package main
 
 import (
@@ -41,9 +41,10 @@ func main() {
 func run(ctx context.Context, id string, peers map[string]string, dir string, out io.Writer) error {
 	node, err := chubby.Open(chubby.Options{
 		ID: id, Listen: peers[id], Peers: peers,
-		Dir:          filepath.Join(dir, "state-"+id), // keep it: without its data the process is a stranger to the others
-		SessionLease: 2 * time.Second,                 // a killed leader is replaced after this time; 12 s by default
-		Logger:       slog.Default(),
+		Dir:            filepath.Join(dir, "state-"+id), // keep it: without its data the process is a stranger to the others
+		ReleaseOnCrash: true,                            // on Linux, a killed leader is replaced at once
+		SessionLease:   2 * time.Second,                 // elsewhere after this time; 12 s by default
+		Logger:         slog.Default(),
 	})
 	if err != nil {
 		return err
