@@ -308,13 +308,16 @@ func (s *survey) findUnreadyMembers() (all []Finding) {
 			catchingUp = append(catchingUp, m.ID)
 		}
 	}
+	warning := ""
+	if spare, _ := s.countSpareVoters(); spare <= 0 {
+		warning = ", and stop no other member before that"
+	}
 	if len(awaitingVote) > 0 {
 		names := joinNames(awaitingVote)
 		all = append(all, Finding{
 			Kind: Unready,
 			Text: names + singularOrPlural(awaitingVote, " waits for its vote", " wait for their votes"),
-			Cure: "wait until " + names + singularOrPlural(awaitingVote, " has its vote", " have their votes") +
-				", and stop no other member before that",
+			Cure: "wait until " + names + singularOrPlural(awaitingVote, " has its vote", " have their votes") + warning,
 		})
 	}
 	if len(catchingUp) > 0 {
@@ -322,8 +325,7 @@ func (s *survey) findUnreadyMembers() (all []Finding) {
 		all = append(all, Finding{
 			Kind: Unready,
 			Text: names + singularOrPlural(catchingUp, " has", " have") + " yet to catch up with the cell",
-			Cure: "wait until " + names + singularOrPlural(catchingUp, " is", " are") +
-				" ready, and stop no other member before that",
+			Cure: "wait until " + names + singularOrPlural(catchingUp, " is", " are") + " ready" + warning,
 		})
 	}
 	return all

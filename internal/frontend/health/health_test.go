@@ -415,6 +415,11 @@ func TestPages(t *testing.T) {
 			f.status(1).Ready, f.status(2).Ready = false, false
 			return f
 		}},
+		{"one of five has yet to catch up", Degraded, []Kind{Unready}, func() *fixture {
+			f := healthy(5)
+			f.status(1).Ready = false
+			return f
+		}},
 		{"smaller on purpose", Healthy, nil, func() *fixture {
 			f := healthy(4)
 			f.status(0).Members[3].Voter = false

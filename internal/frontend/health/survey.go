@@ -297,22 +297,13 @@ func (s *survey) summarizeState(found []Finding) (State, string) {
 	case s.leaderID == "":
 		return NoLeader, cell + count + ", and they have elected nobody"
 	}
-	if w := s.summarizeWitness(); all >= 2 && w.hasVote {
-		if all == 2 && w.toleratesNodeFailure { // the witness counts like a third voter that answers
-			answering++
-		}
-		// With more than two nodes the witness is about to be removed. Until then it still counts
-		// towards the size of the majority.
-		all++
-		majority = all/2 + 1
-	}
 	spare := "none more may fail"
-	switch left := answering - majority; {
+	switch left, allAnswer := s.countSpareVoters(); {
 	case left == 1:
 		spare = "one may fail"
 	case left > 1:
 		spare = formatCount(left) + " may fail"
-	case answering == all:
+	case allAnswer:
 		spare = "none may fail"
 	}
 	if i := slices.IndexFunc(found, func(f Finding) bool { return f.Kind == Refused }); i >= 0 {
@@ -323,6 +314,35 @@ func (s *survey) summarizeState(found []Finding) (State, string) {
 		state = Degraded
 	}
 	return state, cell + count + ", " + spare
+}
+
+// countSpareVoters returns how many more voters may fail, which may be negative, and whether all
+// voters answer. A voter that is not ready cannot stand in for one that fails.
+func (s *survey) countSpareVoters() (spare int, allAnswer bool) {
+	all, answering := s.countVoters()
+	if w := s.summarizeWitness(); all >= 2 && w.hasVote {
+		if all == 2 && w.toleratesNodeFailure { // the witness counts like a third voter that answers
+			answering++
+		}
+		// With more than two nodes the witness is about to be removed. Until then it still counts
+		// towards the size of the majority.
+		all++
+	}
+	spare = answering - (all/2 + 1)
+	unprobed := false // a voter counts only because the cell leader has heard from it lately
+	for _, m := range s.members {
+		switch {
+		case !m.Voter || !m.Answers:
+		case m.status == nil:
+			unprobed = true
+		case !m.status.Ready:
+			spare--
+		}
+	}
+	if unprobed && s.leader != nil {
+		spare = min(spare, s.leader.Tolerated) // the leader knows if that voter's connection broke
+	}
+	return spare, answering == all
 }
 
 // summarizeWithoutMembers returns the State and the summary if no member of a cell gave its status.
