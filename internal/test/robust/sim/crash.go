@@ -51,10 +51,14 @@ func (f *fleet) killServiceLeader() {
 	var victim *process
 	covered := func() bool {
 		victim = f.ledger.serviceLeader()
-		return victim != nil && len(victim.node.CrashStatus().Lifelines) == min(len(f.replicas())-1, 2)
+		// A process that lost its power earlier may still be in the queue. It would get the lock,
+		// and keep it until its lease is over.
+		others := len(f.replicas()) - 1
+		return victim != nil && len(victim.node.CrashStatus().Lifelines) == min(others, 2) &&
+			victim.node.Status().Waiters == others
 	}
 	if !f.awaitCondition(covered) {
-		f.fatalf("the service has no leader with its lifelines")
+		f.fatalf("the service has no leader with its lifelines, or not all other processes wait to lead")
 	}
 	r := victim.link.replica
 	way := pick(f.rng, "proof", "late proof", "broken lifelines", "power cut")
