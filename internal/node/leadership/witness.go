@@ -25,6 +25,7 @@ func (t *Term) runWitness() {
 	looked := time.Now()         // when the register was asked last; whoever is alone in a new term has just had its answer
 	var released, back time.Time // when this node stopped being alone, and since when the other answers
 	var trust time.Duration      // for how long it must have answered until both are holders again
+	var partner raft.ServerID    // the other node, to which these times belong
 	for {
 		id, others := witness.In(n.configuration(), n.Server)
 		wait := limit
@@ -39,6 +40,9 @@ func (t *Term) runWitness() {
 				t.claim(id)
 			}
 		default:
+			if others[0] != partner { // a new node does not wait because the one before it flapped
+				partner, released, back, trust = others[0], time.Time{}, time.Time{}, 0
+			}
 			p, silent := n.Peers.Progress(others[0])
 			both := v.Both(id, t.number, witness.Pair(n.Server, others[0]))
 			switch {

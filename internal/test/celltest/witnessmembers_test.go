@@ -174,3 +174,23 @@ func TestWitnessAfterDisklessRestart(t *testing.T) {
 		o.Peers, o.Join, o.Expect, o.Hooks.Disk = nil, []string{"n0:1", "n1:1"}, 2, nil
 	})
 }
+
+// The line to a replica flaps, so the leader trusts that replica later each time. Then the replica
+// is lost. Its replacement is trusted at once.
+func TestWitnessTrustsReplacementAtOnce(t *testing.T) {
+	t.Parallel()
+	inPair(t, func(t *testing.T, p testPair) {
+		for range 4 {
+			p.Partition([]int{p.other})
+			p.store.await(t, 1)
+			p.Heal()
+			awaitTolerance(t, p.Node(p.lead), time.Minute)
+		}
+		p.Crash(p.other)
+		p.store.await(t, 1)
+		p.Restart(p.other)
+		awaitTolerance(t, p.Node(p.lead), 6*time.Second)
+	}, func(o *chubby.Options) {
+		o.Peers, o.Join, o.Expect, o.Hooks.Disk = nil, []string{"n0:1", "n1:1"}, 2, nil
+	})
+}
