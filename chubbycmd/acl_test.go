@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// What a person does with access control lists, from the first one on. Nothing of it takes the last right to change them away.
+// What a person does with access control lists, from the first one on. Nothing of it takes the last
+// right to change them away.
 func TestACL(t *testing.T) {
 	bare(t)
 	t.Setenv("CHUBBY_ADDRS", cell(t))
@@ -76,15 +77,15 @@ func TestEditedList(t *testing.T) {
 		{"*\n", "", "alice", "by *"},
 		{"K\xe4the\n", "alice", "", "not all text"},
 	} {
-		add, err := principals(c.add)
+		add, err := splitPrincipals(c.add)
 		if err != nil {
 			t.Fatal(err)
 		}
-		remove, err := principals(c.remove)
+		remove, err := splitPrincipals(c.remove)
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, err := edited([]byte(c.list), add, remove)
+		got, err := applyListEdits([]byte(c.list), add, remove)
 		if err != nil && !strings.Contains(err.Error(), c.want) || err == nil && string(got) != c.want {
 			t.Errorf("%q, %q more, without %q: %q, %v; want %q", c.list, c.add, c.remove, got, err, c.want)
 		}

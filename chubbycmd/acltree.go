@@ -13,38 +13,42 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// entriesAtOnce is how many entries a listChooser works on at the same time, so that their writes
-// share the syncs of the cell.
-const entriesAtOnce = 32
+// aclUpdateConcurrency is how many entries an aclUpdater changes at the same time, so that their
+// writes share the cell's disk syncs.
+const aclUpdateConcurrency = 32
 
-// listChooser gives other lists to a directory, with or without the entries below it. The cell has
-// no command for that, so it is not one step. After an interruption the same call does the rest.
-type listChooser struct {
-	client  *chubby.Client
-	timeout time.Duration   // of each call: the time for a tree depends on its size
-	chosen  chubby.ACLNames // "" = this list stays
+// aclUpdater assigns new access lists to a directory, with or without the entries below it. The
+// cell has no single command for that, so the change is not atomic. If it is interrupted, running
+// it again completes it.
+type aclUpdater struct {
+	client   *chubby.Client
+	timeout  time.Duration   // applies to each call, because the total depends on the size of the tree
+	newLists chubby.ACLNames // an empty name keeps the entry's current list
 
-	changed atomic.Int64 // entries that got the chosen lists
+	changed atomic.Int64 // the number of entries that got the new lists
 }
 
-// chooseOne changes the entry at path, and keeps the lists of everything below it. old are the lists
-// that count at path now. It returns ErrPermission in unkept if it could not see to every child.
+// updateOne changes the lists of the entry at path, and keeps the lists of everything below it. old
+// has the lists that apply at path now. pinErr is ErrPermission if some child could not be pinned.
 //
-// An entry that is older than the lists of the cell has none of its own, nor have the entries that
-// were made in it. They follow their nearest ancestor, so they would change with path. So each
-// child first gets as its own the lists that it has now. The entries below a child follow the child.
-func (l *listChooser) chooseOne(ctx context.Context, path string, old chubby.ACLNames) (unkept, err error) {
-	next := withChosen(old, l.chosen)
+// An entry that was created before access lists were turned on has no lists of its own, nor have
+// the entries created in it. They inherit from their nearest ancestor, so they would change with
+// path. To prevent that, each child is first pinned: it gets its current lists as its own. The
+// entries below a child inherit from the child.
+func (l *aclUpdater) updateOne(ctx context.Context, path string, old chubby.ACLNames) (pinErr, err error) {
+	next := overrideLists(old, l.newLists)
 	if next != old {
-		unkept = l.keepChildren(ctx, path, old)
+		pinErr = l.pinChildLists(ctx, path, old)
 	}
-	if unkept != nil && !errors.Is(unkept, chubby.ErrPermission) {
-		return nil, unkept
+	if pinErr != nil && !errors.Is(pinErr, chubby.ErrPermission) {
+		return nil, pinErr
 	}
-	return unkept, l.setLists(ctx, path, next)
+	return pinErr, l.setLists(ctx, path, next)
 }
 
-func (l *listChooser) keepChildren(ctx context.Context, dir string, old chubby.ACLNames) error {
+// pinChildLists gives each child of dir that may inherit a changing list its current lists as its
+// own.
+func (l *aclUpdater) pinChildLists(ctx context.Context, dir string, old chubby.ACLNames) error {
 	children, err := l.listChildren(ctx, dir)
 	if err != nil {
 		return err
@@ -55,22 +59,22 @@ func (l *listChooser) keepChildren(ctx context.Context, dir string, old chubby.A
 		if err != nil {
 			return err
 		}
-		if mayFollow(l.chosen.Read, old.Read, has.Read) ||
-			mayFollow(l.chosen.Write, old.Write, has.Write) ||
-			mayFollow(l.chosen.ChangeACL, old.ChangeACL, has.ChangeACL) {
+		if mayFollow(l.newLists.Read, old.Read, has.Read) ||
+			mayFollow(l.newLists.Write, old.Write, has.Write) ||
+			mayFollow(l.newLists.ChangeACL, old.ChangeACL, has.ChangeACL) {
 			return l.setLists(ctx, path, has)
 		}
 		return nil
 	})
 }
 
-// chooseTree changes the entry at root and all entries below it. It goes on where it lacks a right,
-// and returns ErrPermission at the end.
+// updateTree changes the entry at root and all entries below it. It skips entries for which the
+// caller lacks a right, and then returns ErrPermission at the end.
 //
-// A round lists the tree and then changes it from the deepest entries up, because the new lists may
-// take the caller's rights away. The next round finds the entries that were made meanwhile, and
-// those that only the new lists let the caller see.
-func (l *listChooser) chooseTree(ctx context.Context, root string) error {
+// Each round lists the tree and then changes it from the deepest entries up, because the new lists
+// may take the caller's rights away. The next round finds entries that were created meanwhile, and
+// entries that only the new lists let the caller see.
+func (l *aclUpdater) updateTree(ctx context.Context, root string) error {
 	seen := make(map[string]bool)
 	listed := make(map[string]bool) // directories that some round could list
 	var denied error
@@ -85,7 +89,7 @@ func (l *listChooser) chooseTree(ctx context.Context, root string) error {
 			for _, e := range level {
 				seen[e.Path] = true
 			}
-			err := forEachEntry(level, func(path string) error { return l.chooseEntry(ctx, path) })
+			err := forEachEntry(level, func(path string) error { return l.updateEntry(ctx, path) })
 			if err != nil && !errors.Is(err, chubby.ErrPermission) {
 				return err
 			}
@@ -97,9 +101,9 @@ func (l *listChooser) chooseTree(ctx context.Context, root string) error {
 	}
 }
 
-func (l *listChooser) chooseEntry(ctx context.Context, path string) error {
+func (l *aclUpdater) updateEntry(ctx context.Context, path string) error {
 	old, err := l.getLists(ctx, path)
-	next := withChosen(old, l.chosen)
+	next := overrideLists(old, l.newLists)
 	if err != nil || next == old {
 		return err
 	}
@@ -110,9 +114,11 @@ func (l *listChooser) chooseEntry(ctx context.Context, path string) error {
 	return nil
 }
 
-// listTree returns root and the entries below it, by their depth. It notes in listed the directories
-// that it could list. hidden is the refusal of a directory that is not among them.
-func (l *listChooser) listTree(ctx context.Context, root string, listed map[string]bool) (levels [][]chubby.Entry, hidden, err error) {
+// listTree returns root and the entries below it, grouped by depth. It adds each directory that it
+// could list to listed. hidden is the ErrPermission of a directory that no round could list.
+func (l *aclUpdater) listTree(
+	ctx context.Context, root string, listed map[string]bool,
+) (levels [][]chubby.Entry, hidden, err error) {
 	level := []chubby.Entry{{Path: root, Stat: chubby.Stat{Dir: true}}}
 	for len(level) > 0 {
 		levels = append(levels, level)
@@ -137,36 +143,36 @@ func (l *listChooser) listTree(ctx context.Context, root string, listed map[stri
 	return levels, hidden, nil
 }
 
-// listChildren returns the children of a directory. A file has none, nor has what is gone.
-func (l *listChooser) listChildren(ctx context.Context, dir string) (children []chubby.Entry, err error) {
+// listChildren returns the children of a directory, or nothing if dir is a file or was deleted.
+func (l *aclUpdater) listChildren(ctx context.Context, dir string) (children []chubby.Entry, err error) {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
 	for e, err := range l.client.Children(ctx, dir, chubby.ListOptions{}) {
 		if err != nil {
-			return nil, ignore(err, chubby.ErrNotDir, chubby.ErrNotFound)
+			return nil, ignoreErrors(err, chubby.ErrNotDir, chubby.ErrNotFound)
 		}
 		children = append(children, e)
 	}
 	return children, nil
 }
 
-func (l *listChooser) getLists(ctx context.Context, path string) (chubby.ACLNames, error) {
+func (l *aclUpdater) getLists(ctx context.Context, path string) (chubby.ACLNames, error) {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
 	info, err := l.client.ACLInfo(ctx, path)
 	return info.Names, err
 }
 
-func (l *listChooser) setLists(ctx context.Context, path string, names chubby.ACLNames) error {
+func (l *aclUpdater) setLists(ctx context.Context, path string, names chubby.ACLNames) error {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
 	_, err := l.client.SetACL(ctx, path, names)
 	return err
 }
 
-// explain turns the error of chooseTree into one that does not say "nothing happened" after a part
-// of the tree has changed.
-func (l *listChooser) explain(err error) error {
+// explainPartialUpdate adds to an error of updateTree how many entries were changed, so that the
+// message does not claim "nothing happened".
+func (l *aclUpdater) explainPartialUpdate(err error) error {
 	changed := l.changed.Load()
 	switch {
 	case err == nil || changed == 0:
@@ -174,10 +180,12 @@ func (l *listChooser) explain(err error) error {
 	case errors.Is(err, chubby.ErrPermission):
 		return exitError{exitNotPermitted, fmt.Sprintf("%v; %d other entries have the new lists", err, changed)}
 	}
-	return exitError{exitPerhaps, fmt.Sprintf("%v; %d entries have the new lists: type it again for the rest", err, changed)}
+	text := fmt.Sprintf("%v; %d entries have the new lists: type it again for the rest", err, changed)
+	return exitError{exitUncertain, text}
 }
 
-func withChosen(names, chosen chubby.ACLNames) chubby.ACLNames {
+// overrideLists returns names with each list replaced that is set in chosen.
+func overrideLists(names, chosen chubby.ACLNames) chubby.ACLNames {
 	return chubby.ACLNames{
 		Read:      cmp.Or(chosen.Read, names.Read),
 		Write:     cmp.Or(chosen.Write, names.Write),
@@ -185,15 +193,15 @@ func withChosen(names, chosen chubby.ACLNames) chubby.ACLNames {
 	}
 }
 
-// forEachEntry calls do for entriesAtOnce entries at a time. It ignores entries that are gone, goes
-// on after ErrPermission and returns it at the end, and stops at any other error.
+// forEachEntry calls do for aclUpdateConcurrency entries at a time. It ignores deleted entries,
+// continues after ErrPermission and returns it at the end, and stops at any other error.
 func forEachEntry(entries []chubby.Entry, do func(path string) error) error {
 	var denied error
-	for part := range slices.Chunk(entries, entriesAtOnce) {
+	for part := range slices.Chunk(entries, aclUpdateConcurrency) {
 		errs := make([]error, len(part))
 		var wg sync.WaitGroup
 		for i, e := range part {
-			wg.Go(func() { errs[i] = ignore(do(e.Path), chubby.ErrNotFound) })
+			wg.Go(func() { errs[i] = ignoreErrors(do(e.Path), chubby.ErrNotFound) })
 		}
 		wg.Wait()
 		for _, err := range errs {

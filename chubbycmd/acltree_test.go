@@ -16,7 +16,7 @@ func TestListsBelowADirectory(t *testing.T) {
 		{"acl /acl/dev --add client", 0, ""},
 	})
 	for _, dir := range []string{"/old", "/young"} {
-		for i := range entriesAtOnce + 1 {
+		for i := range aclUpdateConcurrency + 1 {
 			runScript(t, []scriptLine{{fmt.Sprintf("set %s/%d 1", dir, i), 0, ""}})
 		}
 		runScript(t, []scriptLine{

@@ -15,20 +15,20 @@ import (
 // Every command has what help shows, and its examples are typed as it takes them.
 func TestCommands(t *testing.T) {
 	seen := make(map[string]bool)
-	for _, k := range commands() {
+	for _, k := range allCommands() {
 		if seen[k.name] {
 			t.Errorf("there are two commands %s", k.name)
 		}
 		seen[k.name] = true
-		if !slices.Contains(groups, k.group) || k.does == "" || strings.HasSuffix(k.does, ".") || k.run == nil {
-			t.Errorf("%s: group %q, does %q", k.name, k.group, k.does)
+		if !slices.Contains(helpGroups, k.group) || k.summary == "" || strings.HasSuffix(k.summary, ".") || k.run == nil {
+			t.Errorf("%s: group %q, does %q", k.name, k.group, k.summary)
 		}
 		if len(k.examples) == 0 {
 			t.Errorf("%s has no example", k.name)
 		}
 		for _, example := range k.examples {
-			c := &call{}
-			if err := c.parse(words(t, example)); err != nil {
+			c := &invocation{}
+			if err := c.parseArgs(words(t, example)); err != nil {
 				t.Errorf("chubby %s: %v", example, err)
 			} else if c.command.name != k.name && k.name != "help" {
 				t.Errorf("chubby %s is an example of %s", example, k.name)
@@ -37,7 +37,8 @@ func TestCommands(t *testing.T) {
 	}
 }
 
-// words takes a line apart as a shell does, as far as the examples go: up to a redirection, a pipe or the next command.
+// words takes a line apart as a shell does, as far as the examples go: up to a redirection, a pipe
+// or the next command.
 func words(t *testing.T, line string) (list []string) {
 	var word strings.Builder
 	var quote rune
@@ -72,16 +73,17 @@ func words(t *testing.T, line string) (list []string) {
 	return list
 }
 
-// A lock is given back, and the cell is away: whoever waits hears why, and can end it. The signal that ended the program does not.
+// A lock is given back, and the cell is away: whoever waits hears why, and can end it. The signal
+// that ended the program does not.
 func TestGivingBackCanBeEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		signals := make(chan os.Signal, 8)
 		signals <- syscall.SIGTERM
 		var told bytes.Buffer
-		c := &call{signals: signals, stderr: &told}
+		c := &invocation{signals: signals, stderr: &told}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		go c.hurry("/jobs/nightly", ctx.Done(), cancel)
+		go c.cancelSlowReleaseOnSignal("/jobs/nightly", ctx.Done(), cancel)
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if ctx.Err() != nil || !strings.Contains(told.String(), "giving back /jobs/nightly") {

@@ -115,7 +115,7 @@ func TestClean(t *testing.T) {
 	for in, want := range map[string]string{
 		"/a b/ö": "/a b/ö", "a\x1b[2Jb\nc": `a\x1b[2Jb\nc`, "\xff": `\xff`, "\u202e": `\u202e`,
 	} {
-		if got := clean(in); got != want {
+		if got := escapeText(in); got != want {
 			t.Errorf("clean(%q) = %q, want %q", in, got, want)
 		}
 	}
@@ -126,7 +126,8 @@ type fullDisk struct{}
 
 func (fullDisk) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
-// An answer that cannot be written is none: not the "no" that makes a script go the other way, and not "done".
+// An answer that cannot be written is none: not the "no" that makes a script go the other way, and
+// not "done".
 func TestAnswerCannotBeWritten(t *testing.T) {
 	bare(t)
 	t.Setenv("CHUBBY_ADDRS", cell(t))
@@ -135,9 +136,9 @@ func TestAnswerCannotBeWritten(t *testing.T) {
 		"config", "secret", "version", "help", "help set", "completion bash",
 	} {
 		var errs bytes.Buffer
-		c := &call{stdin: strings.NewReader(""), stdout: fullDisk{}, stderr: &errs}
-		if code := c.do(t.Context(), strings.Fields(args)); code != exitPerhaps || !strings.Contains(errs.String(), "cannot be written") {
-			t.Errorf("chubby %s: %d, want %d\n%s", args, code, exitPerhaps, &errs)
+		c := &invocation{stdin: strings.NewReader(""), stdout: fullDisk{}, stderr: &errs}
+		if code := c.parseAndRun(t.Context(), strings.Fields(args)); code != exitUncertain || !strings.Contains(errs.String(), "cannot be written") {
+			t.Errorf("chubby %s: %d, want %d\n%s", args, code, exitUncertain, &errs)
 		}
 	}
 	if code, out, _ := typed(t, "", "get", "/a"); code != 0 || out != "x" {

@@ -6,22 +6,23 @@ import (
 	"testing"
 )
 
-// A flag that is given and empty is refused, whatever it is and however it is typed: "not given" would mean something else.
+// A flag that is given and empty is refused, whatever it is and however it is typed: "not given"
+// would mean something else.
 func TestEmptyFlagIsRefused(t *testing.T) {
 	bare(t)
-	for _, k := range commands() {
+	for _, k := range allCommands() {
 		k.flagSet(nil).VisitAll(func(f *flag.Flag) {
-			forms := [][]string{{dashed(f.Name) + "="}, {dashed(f.Name) + "= ,"}}
+			forms := [][]string{{dashedFlagName(f.Name) + "="}, {dashedFlagName(f.Name) + "= ,"}}
 			if word, _ := flag.UnquoteUsage(f); word != "" {
-				forms = append(forms, []string{dashed(f.Name), ""})
+				forms = append(forms, []string{dashedFlagName(f.Name), ""})
 			}
 			for _, form := range forms {
 				args := append(append([]string{k.name}, form...), "/a", "b")
 				want := exitUsage
-				if k.signals {
+				if k.handlesSignals {
 					want = exitFailed
 				}
-				if code, out, errs := typed(t, "", args...); code != want || out != "" || errs != "chubby: "+dashed(f.Name)+" is empty; is a variable not set?\n" {
+				if code, out, errs := typed(t, "", args...); code != want || out != "" || errs != "chubby: "+dashedFlagName(f.Name)+" is empty; is a variable not set?\n" {
 					t.Errorf("chubby %q: %d, want %d\n%s%s", args, code, want, out, errs)
 				}
 			}

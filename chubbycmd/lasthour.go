@@ -13,15 +13,16 @@ import (
 	"github.com/chubbygo/chubby/internal/frontend/health"
 )
 
-// A page that comes again has room for so many.
+// The number of locks and events that "chubby status --watch" shows at most.
 const (
-	watchedLocks  = 10
-	watchedEvents = 10
+	maxWatchedLocks  = 10
+	maxWatchedEvents = 10
 )
 
-// lastHour gives what status --watch shows below the state of the cell: who holds what, and what happened. The cell leader is asked for
-// it. If there is none, or it has an older release, all that answer are asked.
-func (c *call) lastHour(ctx context.Context, answers []chubby.Probed) string {
+// fetchRecentActivity returns the text that "chubby status --watch" shows below the cell's health:
+// the lock holders and the events of the last hour. It asks the cell leader. If there is no leader,
+// or its release is too old, it asks all members that answered.
+func (c *invocation) fetchRecentActivity(ctx context.Context, answers []chubby.Probed) string {
 	var addrs, leader []string
 	name := ""
 	for _, a := range answers {
@@ -33,7 +34,7 @@ func (c *call) lastHour(ctx context.Context, answers []chubby.Probed) string {
 			}
 		}
 	}
-	t, err := c.target()
+	t, err := c.resolveTarget()
 	if err != nil || len(addrs) == 0 {
 		return ""
 	}
@@ -41,7 +42,8 @@ func (c *call) lastHour(ctx context.Context, answers []chubby.Probed) string {
 	if err != nil {
 		return ""
 	}
-	if o.Addrs, o.Cell = leader, name; leader == nil {
+	o.Addrs, o.Cell = leader, name
+	if leader == nil {
 		o.Addrs = addrs
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
@@ -51,11 +53,12 @@ func (c *call) lastHour(ctx context.Context, answers []chubby.Probed) string {
 		o.Addrs = addrs
 		v, err = chubby.ProbeOverview(ctx, o, "")
 	}
-	return lastHourText(answers, v, err)
+	return formatRecentActivity(answers, v, err)
 }
 
-// lastHourText writes it down. err is why there is no Overview.
-func lastHourText(answers []chubby.Probed, v chubby.Overview, err error) string {
+// formatRecentActivity formats the locks and events of the last hour. If err is set, the Overview
+// could not be fetched.
+func formatRecentActivity(answers []chubby.Probed, v chubby.Overview, err error) string {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	switch all := v.Waited + v.Elections + v.Held; {
@@ -65,7 +68,7 @@ func lastHourText(answers []chubby.Probed, v chubby.Overview, err error) string 
 		b.WriteString("\nwho holds what: nobody has told in time\n")
 	case all > 0:
 		fmt.Fprintf(w, "\nLOCK\tHOLDER\tFOR\tWAITING\tLONGEST\n")
-		for i, l := range v.Locks[:min(len(v.Locks), watchedLocks)] {
+		for i, l := range v.Locks[:min(len(v.Locks), maxWatchedLocks)] {
 			held, waits, longest := "", fmt.Sprint(l.Waiters), ""
 			if len(l.Holders) > 0 {
 				held = health.Held(l.Holders[0].Held, l.Holders[0].AtLeast)
@@ -75,11 +78,11 @@ func lastHourText(answers []chubby.Probed, v chubby.Overview, err error) string 
 			} else if l.Waiters > 0 {
 				longest = health.Held(l.Longest, l.AtLeast)
 			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", clean(l.Path), health.Holder(&v.Locks[i]), held, waits, longest)
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", escapeText(l.Path), health.Holder(&v.Locks[i]), held, waits, longest)
 		}
 		w.Flush()
-		if all > watchedLocks {
-			fmt.Fprintf(&b, "and %d more: chubby locks\n", all-min(len(v.Locks), watchedLocks))
+		if all > maxWatchedLocks {
+			fmt.Fprintf(&b, "and %d more: chubby locks\n", all-min(len(v.Locks), maxWatchedLocks))
 		}
 	}
 	events, _ := health.LastHour(answers, v.Past)
@@ -87,7 +90,7 @@ func lastHourText(answers []chubby.Probed, v chubby.Overview, err error) string 
 		b.WriteString("\n")
 	}
 	slices.Reverse(events)
-	for _, e := range events[:min(len(events), watchedEvents)] {
+	for _, e := range events[:min(len(events), maxWatchedEvents)] {
 		fmt.Fprintf(&b, "%s  %s\n", e.Time.Local().Format("15:04"), health.Past(e))
 	}
 	return b.String()

@@ -9,7 +9,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// The page that comes again shows who holds what and what happened, and what it cannot know it does not show as nothing.
+// The page that comes again shows who holds what and what happened, and what it cannot know it does
+// not show as nothing.
 func TestLastHourText(t *testing.T) {
 	at := time.Date(2026, 12, 1, 14, 14, 0, 0, time.Local)
 	lock := func(path, holder string) chubby.HeldLock {
@@ -34,17 +35,17 @@ LOCK                   HOLDER    FOR  WAITING     LONGEST
 14:14  the session of mail-a expired, which held /mail/leader
 14:13  web-2 was silent for 9s
 `
-	if got := lastHourText(answers, v, nil); strings.Join(strings.Fields(got), " ") != strings.Join(strings.Fields(want), " ") || strings.Contains(got, "\x1b") {
+	if got := formatRecentActivity(answers, v, nil); strings.Join(strings.Fields(got), " ") != strings.Join(strings.Fields(want), " ") || strings.Contains(got, "\x1b") {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
-	if got := lastHourText(answers[1:], chubby.Overview{}, fmt.Errorf("a: %w", chubby.ErrConflict)); !strings.Contains(got, "older release") {
+	if got := formatRecentActivity(answers[1:], chubby.Overview{}, fmt.Errorf("a: %w", chubby.ErrConflict)); !strings.Contains(got, "older release") {
 		t.Errorf("of an older release: %q", got)
 	}
 	for range 30 {
 		v.Locks = append(v.Locks, job)
 	}
 	v.Held = 500
-	if got := lastHourText(nil, v, nil); !strings.Contains(got, "and 492 more: chubby locks") || strings.Count(got, "\n") > 18 {
+	if got := formatRecentActivity(nil, v, nil); !strings.Contains(got, "and 492 more: chubby locks") || strings.Count(got, "\n") > 18 {
 		t.Errorf("of many: %s", got)
 	}
 }

@@ -49,8 +49,8 @@ func heartbeat() {
 	}
 }
 
-// Two holders take turns at writing to one pipe. Whatever happens to the one whose turn it is, it has written its last line before
-// the other writes its first.
+// Two holders take turns at writing to one pipe. Whatever happens to the one whose turn it is, it
+// has written its last line before the other writes its first.
 //
 //	go test -run TestNoOverlap ./chubbycmd -rounds 40 -timeout 30m
 func TestNoOverlap(t *testing.T) {

@@ -96,9 +96,9 @@ func TestListWaitsForItsReader(t *testing.T) {
 			}
 		}
 		client := cell.Dial()
-		c := &call{command: lsCommand(), file: noSettingsFile}
+		c := &invocation{command: lsCommand(), loadSettingsFile: noSettingsFile}
 		n := 0
-		for e, err := range c.listInTime(t.Context(), client, "/big", chubby.ListOptions{Contents: true}) {
+		for e, err := range c.listWithinTimeout(t.Context(), client, "/big", chubby.ListOptions{Contents: true}) {
 			if err != nil || e.Path != fmt.Sprintf("/big/%02d", n) {
 				t.Fatalf("entry %d: %s, %v", n, e.Path, err)
 			}
@@ -112,7 +112,7 @@ func TestListWaitsForItsReader(t *testing.T) {
 		cell.CutClients(0)
 		start := time.Now()
 		var last error
-		for _, last = range c.listInTime(t.Context(), client, "/big", chubby.ListOptions{}) {
+		for _, last = range c.listWithinTimeout(t.Context(), client, "/big", chubby.ListOptions{}) {
 		}
 		if took := time.Since(start); last == nil || took > defaultTimeout {
 			t.Errorf("without a cell: %v after %v", last, took)
@@ -135,9 +135,9 @@ func TestWatchReadsInParts(t *testing.T) {
 		}
 		client := cell.Dial()
 		cell.Delay(delay, delay)
-		c := &call{command: watchCommand(), stdout: io.Discard, file: noSettingsFile}
+		c := &invocation{command: watchCommand(), stdout: io.Discard, loadSettingsFile: noSettingsFile}
 		start := time.Now()
-		seen, err := c.tellState(t.Context(), client, "/big", true)
+		seen, err := c.emitCurrentState(t.Context(), client, "/big", true)
 		if err != nil || len(seen) != files+1 {
 			t.Fatalf("%d entries, %v", len(seen), err)
 		}
@@ -170,8 +170,8 @@ func TestFilesThatMayNotBeRead(t *testing.T) {
 	go func() {
 		defer close(over)
 		defer to.Close()
-		c := &call{stdin: strings.NewReader(""), stdout: to, stderr: to}
-		c.do(ctx, []string{"watch", "-r", "/config"})
+		c := &invocation{stdin: strings.NewReader(""), stdout: to, stderr: to}
+		c.parseAndRun(ctx, []string{"watch", "-r", "/config"})
 	}()
 	defer func() {
 		stop()

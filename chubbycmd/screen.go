@@ -6,8 +6,8 @@ import (
 )
 
 // fitScreen returns as much of a page as a terminal shows without scrolling, so that the first line
-// stays in view. The lines of report wrap, because they have commands to copy. The lines of more are
-// cut at the edge. The last row stays free for the cursor. A size of 0 is unknown.
+// stays in view. Long lines in report wrap, because they contain commands to copy. Long lines in
+// more are cut at the edge. The last row stays free for the cursor. A size of 0 means unknown.
 func fitScreen(report, more string, columns, rows int) string {
 	if columns < 2 || rows < 3 {
 		return report + more
@@ -27,7 +27,7 @@ func fitScreen(report, more string, columns, rows int) string {
 		return strings.Join(lines, "\n") + "\n"
 	}
 
-	free := rows - 2 // one is for the note
+	free := rows - 2 // one row for the cursor, and one for the note about hidden lines
 	for countRows(lines[0], columns) > free {
 		lines[0] = cutLine(lines[0], textWidth(lines[0])-1)
 	}
@@ -73,7 +73,7 @@ func textWidth(text string) (width int) {
 	return width
 }
 
-// runeWidth returns how many columns a character takes at most. The first wide one is U+1100.
+// runeWidth returns how many columns a character takes at most. The first wide character is U+1100.
 func runeWidth(r rune) int {
 	if r >= 0x1100 {
 		return 2

@@ -21,7 +21,8 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// Whoever looks after the process starts it again where that helps, with or without pages. Where it does not, these say why.
+// Whoever looks after the process starts it again where that helps, with or without pages. Where it
+// does not, these say why.
 func TestServeEndsWhereAStartHelps(t *testing.T) {
 	for _, tt := range []struct {
 		fault error
@@ -49,7 +50,7 @@ func TestServeEndsWhereAStartHelps(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		served := make(chan error, 1)
-		go func() { served <- serve(ctx, node, tt.pages, slog.New(slog.DiscardHandler)) }()
+		go func() { served <- runNode(ctx, node, tt.pages, slog.New(slog.DiscardHandler)) }()
 		broken.Store(true)
 		if _, err := node.Set(t.Context(), "/a", nil); err == nil {
 			t.Fatal("written to a broken disk")
@@ -64,10 +65,11 @@ func TestServeEndsWhereAStartHelps(t *testing.T) {
 	}
 }
 
-// The HTTP server says each second that it has no file descriptor. The node's log has that in its own form, once.
+// The HTTP server says each second that it has no file descriptor. The node's log has that in its
+// own form, once.
 func TestComplaintsAreFew(t *testing.T) {
 	var said bytes.Buffer
-	log := complaints(slog.New(slog.NewTextHandler(&said, nil)))
+	log := newHTTPErrorLog(slog.New(slog.NewTextHandler(&said, nil)))
 	for range 100 {
 		log.Print("http: Accept error: accept tcp [::]:8980: accept4: too many open files; retrying in 1s")
 	}
@@ -76,7 +78,8 @@ func TestComplaintsAreFew(t *testing.T) {
 	}
 }
 
-// A node that cannot run says what to do about it on its own machine. The rest of the cell may be well.
+// A node that cannot run says what to do about it on its own machine. The rest of the cell may be
+// well.
 func TestServeNamesCures(t *testing.T) {
 	noSettings(t)
 	for _, tt := range []struct {
@@ -93,8 +96,8 @@ func TestServeNamesCures(t *testing.T) {
 				t.Errorf("%s: code %d", tt.args, code)
 			}
 		} else {
-			c := &call{command: serveCommand(), stderr: &errs}
-			c.end(t.Context(), tt.err)
+			c := &invocation{command: serveCommand(), stderr: &errs}
+			c.reportError(t.Context(), tt.err)
 		}
 		if !strings.Contains(errs.String(), tt.want) || strings.Contains(errs.String(), "doctor") {
 			t.Errorf("%s%v: %s", tt.args, tt.err, errs.String())
@@ -102,8 +105,8 @@ func TestServeNamesCures(t *testing.T) {
 	}
 }
 
-// systemd starts a member again for as long as its trouble may pass, and not if it would end in the same way each time: the unit goes
-// by the exit code.
+// systemd starts a member again for as long as its trouble may pass, and not if it would end in the
+// same way each time: the unit goes by the exit code.
 func TestServeTellsWhetherAStartHelps(t *testing.T) {
 	unit, err := os.ReadFile("../examples/systemd/chubby.service")
 	if err != nil {
@@ -128,8 +131,8 @@ func TestServeTellsWhetherAStartHelps(t *testing.T) {
 		{fmt.Errorf("mkdir /mnt/disk/cell: %w", fs.ErrNotExist), false},
 		{fmt.Errorf("%w: CHUBBY_SECRET_FILE: %w", chubby.ErrBadOptions, fs.ErrNotExist), false},
 	} {
-		c := &call{command: serveCommand(), stderr: io.Discard}
-		if code := c.end(t.Context(), tt.err); code == exitDone || tt.ends != (code == exitNo) {
+		c := &invocation{command: serveCommand(), stderr: io.Discard}
+		if code := c.reportError(t.Context(), tt.err); code == exitDone || tt.ends != (code == exitNo) {
 			t.Errorf("%v: code %d", tt.err, code)
 		}
 	}
@@ -141,8 +144,8 @@ func TestServeAmongOthersFiles(t *testing.T) {
 	dir := t.TempDir()
 	secret := write(t, filepath.Join(dir, "secret"), credential.NewSecret())
 	write(t, filepath.Join(dir, ".profile"), "")
-	c := &call{stderr: io.Discard}
-	if err := c.mayUse(dir, []string{secret}); err != nil {
+	c := &invocation{stderr: io.Discard}
+	if err := c.checkDataDir(dir, []string{secret}); err != nil {
 		t.Errorf("beside its own settings: %v", err)
 	}
 	write(t, filepath.Join(dir, "passwd"), "")
@@ -153,12 +156,13 @@ func TestServeAmongOthersFiles(t *testing.T) {
 		t.Errorf("left are %v, %v", files, err)
 	}
 	write(t, filepath.Join(dir, "log.db"), "")
-	if err := c.mayUse(dir, nil); err != nil {
+	if err := c.checkDataDir(dir, nil); err != nil {
 		t.Errorf("in its own directory: %v", err)
 	}
 }
 
-// Replicas without a list of names need a name that leads to them, and an address that others can reach.
+// Replicas without a list of names need a name that leads to them, and an address that others can
+// reach.
 func TestServeExpects(t *testing.T) {
 	noSettings(t)
 	for _, tt := range []struct{ args, want string }{

@@ -13,8 +13,9 @@ import (
 	"github.com/chubbygo/chubby/internal/config/jsonfile"
 )
 
-// fileSettings are those of a JSON file. The last two are ChubbyGo's.
-type fileSettings struct {
+// settingsJSON is the format of the settings file. The last two fields are those of ChubbyGo's
+// client_config.json.
+type settingsJSON struct {
 	Addrs      []string `json:"addrs"`
 	Cell       string   `json:"cell"`
 	SecretFile string   `json:"secret_file"`
@@ -28,22 +29,24 @@ type fileSettings struct {
 	MaxRetries    int      `json:"maxreries"`
 }
 
-// settingsFile is the file that says which cell is meant. A call reads it once, because it may be a
-// pipe.
+// settingsFile is the parsed file whose settings select the cell. An invocation reads the file only
+// once, because it may be a pipe.
 type settingsFile struct {
-	name    string            // "" = there is none; "-" = the standard input
-	namedBy string            // the flag or variable; "" = it lies at a default place
-	values  map[string]string // by the names of the flags
+	name    string            // "" if there is no settings file; "-" for stdin
+	namedBy string            // the flag or variable that names the file; "" for a default location
+	values  map[string]string // the settings by flag name
 	retries int
 }
 
-// readSettingsFile reads the file that was named, or else the first default file that is there.
-func (c *call) readSettingsFile() (settingsFile, error) {
-	name, namedBy := c.typed["config"], "--config"
+// readSettingsFile reads the file that --config or CHUBBY_CONFIG names, or else the first default
+// file that exists.
+func (c *invocation) readSettingsFile() (settingsFile, error) {
+	name, namedBy := c.cellFlags["config"], "--config"
 	if name == "" {
 		var err error
 		namedBy = "CHUBBY_CONFIG"
-		if name, err = readVariable(namedBy); err != nil {
+		name, err = readVariable(namedBy)
+		if err != nil {
 			return settingsFile{}, err
 		}
 	}
@@ -52,7 +55,7 @@ func (c *call) readSettingsFile() (settingsFile, error) {
 		file.namedBy = namedBy
 		return file, err
 	}
-	for _, name := range defaultFiles() {
+	for _, name := range defaultSettingsFiles() {
 		file, err := c.parseSettingsFile(name)
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
@@ -67,19 +70,20 @@ func (c *call) readSettingsFile() (settingsFile, error) {
 	return settingsFile{}, nil
 }
 
-func defaultFiles() (files []string) {
+func defaultSettingsFiles() (files []string) {
 	if home, err := os.UserHomeDir(); err == nil {
 		files = append(files, filepath.Join(home, ".config", "chubby.json"))
 	}
 	return append(files, "/etc/chubby.json")
 }
 
-func (c *call) parseSettingsFile(name string) (settingsFile, error) {
+func (c *invocation) parseSettingsFile(name string) (settingsFile, error) {
 	s, err := c.decodeSettings(name)
 	if err != nil {
-		return settingsFile{}, fmt.Errorf("%w: %w", usage("settings in %s", name), err)
+		return settingsFile{}, fmt.Errorf("%w: %w", usageErrorf("settings in %s", name), err)
 	}
-	// The settings name files from their own directory. A stream has none, so the working directory counts.
+	// Relative paths start at the settings file's directory, or at the working directory for a
+	// stream.
 	locate := func(file string) string {
 		if file == "" || filepath.IsAbs(file) || isStream(name) {
 			return file
@@ -101,11 +105,13 @@ func (c *call) parseSettingsFile(name string) (settingsFile, error) {
 	return settingsFile{name: name, values: values, retries: max(s.MaxRetries, 0)}, nil
 }
 
-// decodeSettings reads a file of either form, and returns ChubbyGo's addresses in Addrs.
-func (c *call) decodeSettings(name string) (s fileSettings, err error) {
+// decodeSettings reads a settings file in chubby's or in ChubbyGo's format. In both cases it
+// returns the addresses in Addrs.
+func (c *invocation) decodeSettings(name string) (s settingsJSON, err error) {
 	if name == "-" {
 		var text []byte
-		if text, err = io.ReadAll(io.LimitReader(c.stdin, jsonfile.Max+1)); err == nil {
+		text, err = io.ReadAll(io.LimitReader(c.stdin, jsonfile.Max+1))
+		if err == nil {
 			err = jsonfile.Parse(text, &s)
 		}
 	} else {
@@ -120,10 +126,11 @@ func (c *call) decodeSettings(name string) (s fileSettings, err error) {
 		return s, err
 	case s.Addrs != nil:
 		return s, errors.New("addrs and client_address: leave one of them")
-	case blank(strings.Join(s.ClientAddress, ",")):
+	case isBlank(strings.Join(s.ClientAddress, ",")):
 		return s, errors.New("client_address: empty; list the members' addresses")
 	}
-	s.Addrs = s.ClientAddress // a stream cannot be read again, so the checks of --addrs must do
+	// LoadClientConfig cannot read a stream again, so the addresses get only the checks of --addrs.
+	s.Addrs = s.ClientAddress
 	return s, nil
 }
 

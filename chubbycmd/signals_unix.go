@@ -10,14 +10,14 @@ import (
 	"time"
 )
 
-// moreSignals are passed on, too, and mean what the program makes of them.
-var moreSignals = []os.Signal{syscall.SIGUSR1, syscall.SIGUSR2}
+// userSignals are forwarded to the program too. Their meaning is up to the program.
+var userSignals = []os.Signal{syscall.SIGUSR1, syscall.SIGUSR2}
 
-// ownGroup lets a program lead a group of its own, in which everything is that it starts.
-func ownGroup(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }
+// useOwnProcessGroup makes cmd start in a new process group, which its children inherit.
+func useOwnProcessGroup(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }
 
-// terminate asks a program to end, and all of its group if it leads one.
-func terminate(cmd *exec.Cmd) error {
+// terminateProgram sends SIGTERM to a program, or to its whole process group if it has its own.
+func terminateProgram(cmd *exec.Cmd) error {
 	if cmd.SysProcAttr == nil {
 		return cmd.Process.Signal(syscall.SIGTERM)
 	}
@@ -27,14 +27,16 @@ func terminate(cmd *exec.Cmd) error {
 	return os.ErrProcessDone
 }
 
-// clearGroup waits until nobody is left in the group of a program that has ended, and kills who is still there after d.
-func clearGroup(cmd *exec.Cmd, d time.Duration) {
+// waitOrKillGroup waits until the process group of a program that has exited is empty. After d it
+// kills the remaining processes.
+func waitOrKillGroup(cmd *exec.Cmd, d time.Duration) {
 	if cmd.SysProcAttr == nil || cmd.Process == nil {
 		return
 	}
 	for late := time.Now().Add(d); syscall.Kill(-cmd.Process.Pid, 0) == nil; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(late) {
-			_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // they have gone, or are another user's
+			// An error means that the processes have exited, or belong to another user.
+			_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 			return
 		}
 	}

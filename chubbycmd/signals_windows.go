@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// moreSignals are passed on, too.
-var moreSignals []os.Signal
+// userSignals is empty, because Windows has no SIGUSR1 and SIGUSR2 to forward.
+var userSignals []os.Signal
 
-// ownGroup changes nothing: there is no signal that would reach a group.
-func ownGroup(*exec.Cmd) {}
+// useOwnProcessGroup does nothing, because Windows has no signals for process groups.
+func useOwnProcessGroup(*exec.Cmd) {}
 
-// terminate ends a program, which cannot be asked.
-func terminate(cmd *exec.Cmd) error { return cmd.Process.Kill() }
+// terminateProgram kills a program, because Windows has no SIGTERM.
+func terminateProgram(cmd *exec.Cmd) error { return cmd.Process.Kill() }
 
-// clearGroup has no group to look at.
-func clearGroup(*exec.Cmd, time.Duration) {}
+// waitOrKillGroup does nothing, because a program has no process group of its own on Windows.
+func waitOrKillGroup(*exec.Cmd, time.Duration) {}

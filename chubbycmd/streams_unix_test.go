@@ -15,7 +15,8 @@ import (
 	"github.com/chubbygo/chubby/internal/node/epoch"
 )
 
-// A backup takes the place of a file and of nothing else: into a pipe it is written, and a link still leads where it led.
+// A backup takes the place of a file and of nothing else: into a pipe it is written, and a link
+// still leads where it led.
 func TestBackupLeavesWhatIsNoFile(t *testing.T) {
 	bare(t)
 	t.Setenv("CHUBBY_ADDRS", cell(t))
@@ -73,7 +74,8 @@ func TestBackupLeavesWhatIsNoFile(t *testing.T) {
 	}
 }
 
-// A closed input is no empty file, and nobody gets a backup that goes to a closed output. An input that somebody has made empty is.
+// A closed input is no empty file, and nobody gets a backup that goes to a closed output. An input
+// that somebody has made empty is.
 func TestClosedStreams(t *testing.T) {
 	bare(t)
 	t.Setenv("CHUBBY_ADDRS", cell(t))

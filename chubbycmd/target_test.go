@@ -41,8 +41,8 @@ func write(t *testing.T, name, text string) string {
 func typed(t *testing.T, stdin string, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
-	c := &call{stdin: strings.NewReader(stdin), stdout: &out, stderr: &errs}
-	code = c.do(t.Context(), args)
+	c := &invocation{stdin: strings.NewReader(stdin), stdout: &out, stderr: &errs}
+	code = c.parseAndRun(t.Context(), args)
 	return code, out.String(), errs.String()
 }
 

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// terminal tells whether f is a terminal: only those have a size.
-func terminal(f *os.File) bool {
+// isTerminalFile reports whether f is a terminal. Only terminals have a window size.
+func isTerminalFile(f *os.File) bool {
 	_, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
 	return err == nil
 }
@@ -23,9 +23,10 @@ func terminalSize(f *os.File) (columns, rows int) {
 	return int(size.Col), int(size.Row)
 }
 
-// isClosed tells whether an input or output was closed when this process began. Go has then opened the null device in its place, to
-// read and to write; shells and systemd open it for one of them.
-func isClosed(stream any) bool {
+// wasClosedAtStart reports whether a standard stream was closed when this process started. Go then
+// opens the null device in its place for both reading and writing. Shells and systemd open the null
+// device for only one of the two.
+func wasClosedAtStart(stream any) bool {
 	f, ok := stream.(*os.File)
 	if !ok {
 		return false

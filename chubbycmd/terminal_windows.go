@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// terminal tells whether f is a console.
-func terminal(f *os.File) bool {
+// isTerminalFile reports whether f is a console.
+func isTerminalFile(f *os.File) bool {
 	var mode uint32
 	return windows.GetConsoleMode(windows.Handle(f.Fd()), &mode) == nil
 }
@@ -21,5 +21,5 @@ func terminalSize(f *os.File) (columns, rows int) {
 	return int(info.Window.Right-info.Window.Left) + 1, int(info.Window.Bottom-info.Window.Top) + 1
 }
 
-// isClosed is false: who reads from or writes to a handle that is closed gets an error.
-func isClosed(any) bool { return false }
+// wasClosedAtStart returns false. On Windows a read or write on a closed handle fails by itself.
+func wasClosedAtStart(any) bool { return false }

@@ -13,8 +13,8 @@ import (
 
 const variablePrefix = "CHUBBY_"
 
-// variable returns the name of the variable that belongs to a flag.
-func variable(flag string) string {
+// variableForFlag returns the environment variable for a flag: CHUBBY_SECRET_FILE for secret-file.
+func variableForFlag(flag string) string {
 	return variablePrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
@@ -22,19 +22,19 @@ func variable(flag string) string {
 func readVariable(name string) (string, error) {
 	raw := os.Getenv(name)
 	if name == "CHUBBY_CELL" {
-		return strings.TrimSpace(raw), nil // a cell that exists may have any name
+		return strings.TrimSpace(raw), nil // an existing cell may have any name, even one with ${NAME}
 	}
 	text, err := environ.Value(raw)
 	if err != nil {
-		return "", usage("%s: %v", name, err)
+		return "", usageErrorf("%s: %v", name, err)
 	}
-	if blank(text) {
+	if isBlank(text) {
 		return "", nil
 	}
 	return text, nil
 }
 
-func isSet(name string) bool { return !blank(os.Getenv(name)) }
+func isVariableSet(name string) bool { return !isBlank(os.Getenv(name)) }
 
 // readPeerAddrs returns the addresses in CHUBBY_PEERS: "a:1,b:2" for "web-0=a:1,web-1=b:2".
 func readPeerAddrs() (string, error) {
@@ -43,9 +43,9 @@ func readPeerAddrs() (string, error) {
 		return "", err
 	}
 	if err := environ.Addrs(new(map[string]string))(peers); err != nil {
-		return "", usage("CHUBBY_PEERS: %v", err)
+		return "", usageErrorf("CHUBBY_PEERS: %v", err)
 	}
-	var addrs []string // in the order of the variable, which the map has lost
+	var addrs []string // parsed again, because the map does not keep the order of the addresses
 	for peer := range strings.SplitSeq(peers, ",") {
 		if _, addr, ok := strings.Cut(peer, "="); ok {
 			addrs = append(addrs, strings.TrimSpace(addr))
@@ -54,16 +54,16 @@ func readPeerAddrs() (string, error) {
 	return strings.Join(addrs, ","), nil
 }
 
-// checkMisspelledVariables refuses a variable that is nearly one of those that say which cell is
-// meant, because the command would go to another cell. Every other unknown variable belongs to the
-// script that runs the command. So does a near miss whose setting is given in the right way too, as
-// in: chubby ls --addrs "$CHUBBY_ADDR".
-func (c *call) checkMisspelledVariables() error {
-	given := func(flag string) bool { return c.typed[flag] != "" || isSet(variable(flag)) }
-	var missing []string // without the prefix
-	for _, s := range settings {
+// checkMisspelledVariables refuses a variable whose name is close to that of a setting that selects
+// the cell, because the command would contact the wrong cell. Other unknown variables belong to the
+// calling script and are allowed. A near miss is also allowed if its setting is given correctly
+// too, as in: chubby ls --addrs "$CHUBBY_ADDR".
+func (c *invocation) checkMisspelledVariables() error {
+	given := func(flag string) bool { return c.cellFlags[flag] != "" || isVariableSet(variableForFlag(flag)) }
+	var missing []string // the variables of the settings that are not given, without CHUBBY_
+	for _, s := range cellSettings {
 		if !given(s.name) {
-			missing = append(missing, strings.TrimPrefix(variable(s.name), variablePrefix))
+			missing = append(missing, strings.TrimPrefix(variableForFlag(s.name), variablePrefix))
 		}
 	}
 	if !given("addrs") && !given("peers") {
@@ -73,7 +73,7 @@ func (c *call) checkMisspelledVariables() error {
 	for _, line := range os.Environ() {
 		name, _, _ := strings.Cut(line, "=")
 		short, ours := strings.CutPrefix(name, variablePrefix)
-		if !ours || !isSet(name) || slices.Contains(missing, short) {
+		if !ours || !isVariableSet(name) || slices.Contains(missing, short) {
 			continue
 		}
 		if near := environ.NearMiss(short, missing); near != "" {
@@ -81,8 +81,8 @@ func (c *call) checkMisspelledVariables() error {
 				chubby.ErrBadOptions, name, environ.ErrUnknown, variablePrefix+near))
 		}
 	}
-	if isSet("CHUBBY_SECRET") && !given("secret-file") && !given("cert") {
-		errs = append(errs, usage("CHUBBY_SECRET: an environment is easily seen by others; "+
+	if isVariableSet("CHUBBY_SECRET") && !given("secret-file") && !given("cert") {
+		errs = append(errs, usageErrorf("CHUBBY_SECRET: an environment is easily seen by others; "+
 			"put the secret into a file, and the file's name into CHUBBY_SECRET_FILE"))
 	}
 	return errors.Join(errs...)

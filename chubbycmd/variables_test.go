@@ -45,7 +45,7 @@ func TestVariablesMeanTheSameToAll(t *testing.T) {
 }
 
 func serveOptionsOf(flags map[string]string, args ...string) (chubby.Options, error) {
-	c := &call{command: serveCommand(), stderr: io.Discard, args: args}
+	c := &invocation{command: serveCommand(), stderr: io.Discard, args: args}
 	return c.serveOptions(flags)
 }
 

@@ -15,7 +15,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// Who ends a watch ends the program that it runs, and what that has started; they may leave things in order.
+// Who ends a watch ends the program that it runs, and what that has started; they may leave things
+// in order.
 func TestWatchEndsProgram(t *testing.T) {
 	bare(t)
 	t.Setenv("CHUBBY_ADDRS", cell(t))
@@ -28,17 +29,17 @@ func TestWatchEndsProgram(t *testing.T) {
 	}
 	defer said.Close()
 	ctx, signal := context.WithCancelCause(t.Context())
-	c := &call{stdin: strings.NewReader(""), stdout: out, stderr: io.Discard}
+	c := &invocation{stdin: strings.NewReader(""), stdout: out, stderr: io.Discard}
 	code := make(chan int, 1)
 	go func() {
 		defer out.Close()
-		code <- c.do(ctx, []string{"watch", "/a", "--", "sh", "-c", `trap 'echo cleaned; exit' TERM; sh -c "echo begun; exec sleep 1000" & wait`})
+		code <- c.parseAndRun(ctx, []string{"watch", "/a", "--", "sh", "-c", `trap 'echo cleaned; exit' TERM; sh -c "echo begun; exec sleep 1000" & wait`})
 	}()
 	b := make([]byte, 6)
 	if _, err := io.ReadFull(said, b); err != nil {
 		t.Fatal(err)
 	}
-	signal(interrupted{syscall.SIGTERM})
+	signal(signalError{syscall.SIGTERM})
 	if got := <-code; got != 128+int(syscall.SIGTERM) {
 		t.Errorf("code %d", got)
 	}
@@ -73,8 +74,8 @@ func TestWatchTellsWhatWent(t *testing.T) {
 	go func() {
 		defer close(over)
 		defer to.Close()
-		c := &call{stdin: strings.NewReader(""), stdout: to, stderr: io.Discard}
-		c.do(ctx, []string{"watch", "-r", "/b", "--addrs", addr})
+		c := &invocation{stdin: strings.NewReader(""), stdout: to, stderr: io.Discard}
+		c.parseAndRun(ctx, []string{"watch", "-r", "/b", "--addrs", addr})
 	}()
 	defer func() {
 		stop()

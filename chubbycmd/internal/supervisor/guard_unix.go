@@ -23,119 +23,133 @@ import (
 
 // Arguments of Guard.
 const (
-	ownGroup = "own"   // the program leads a group
-	leaving  = "leave" // Options.Leave
+	argOwnGroup = "own"   // the program gets a process group of its own
+	argLeave    = "leave" // Options.Leave is set
 )
 
-// guard is the process between a holder and its program.
+// guard is the state of the process between a lock's holder and its program. All its times are
+// values of bootTime.
 type guard struct {
-	name      string // of the program
-	pid       int
-	group     int // that it leads; 0 = it shares its holder's
-	killAfter time.Duration
-	leave     bool          // what it leaves running is nobody's business, unless it was told to end
-	until     time.Duration // by bootTime: it may run until then
-	stopped   time.Duration // when it was told to end; 0 = it was not
-	killing   bool
-	ended     bool // the program itself; what it started may still run
-	code      int
-	told      bool // of what still runs
-	denied    bool // a signal was, and that was said
+	programName       string
+	pid               int // the program's process ID
+	processGroup      int // the program's own process group; 0 if it shares the holder's
+	killAfter         time.Duration
+	leaveChildren     bool          // do not wait for the children of a program that exits by itself
+	deadline          time.Duration // the program may run until this time
+	stoppedAt         time.Duration // when the guard began to stop the program; 0 if it has not
+	killing           bool          // killAfter has passed, and the guard sends SIGKILL
+	programExited     bool          // the program has exited; its descendants may still run
+	programExitCode   int
+	leftoversReported bool // the guard has printed which descendants outlive the program
+	deniedReported    bool // the guard has printed that a signal was not permitted
 
-	asked   bool // somebody wants the program to end, with all that it has started
-	phase   phase
-	outside outside       // what is known of those that have left its session
-	left    []process     // who comes from the program, when that was last looked up
-	next    time.Duration // when it is looked up again, by bootTime
-	pause   time.Duration // until the time after that
-	relay   *relay
-	hailed  map[int]bool // who got its SIGTERM from here after it had lost its parent
+	endRequested      bool // SIGTERM or SIGINT has asked the program and its descendants to end
+	phase             programPhase
+	otherSessions     sessionTracker // tracks descendants that have left the program's session
+	descendants       []process      // the program and its living descendants at the last scan
+	nextScan          time.Duration  // the time of the next scan for descendants
+	scanInterval      time.Duration  // the current pause between scans, which grows
+	relay             *signalRelay
+	terminatedOrphans map[int]bool // IDs of the orphaned processes that have been sent SIGTERM
 }
 
-// phase says how what leaves the program is judged.
-type phase int
+// programPhase is how far the program is from its end. It decides whether a descendant that has
+// lost its parent and left the session counts as a daemon, which may keep running.
+type programPhase int
 
 const (
-	running phase = iota
-	closing       // it is about to be told to end: who has left it by now may stay
-	ending        // it was told to end, or was killed: nobody leaves it any more
-	over          // it has ended by itself: who has left it was meant to stay
+	phaseRunning      programPhase = iota
+	phaseBeforeSignal              // the program is about to be signalled; existing daemons may stay
+	phaseTerminating               // the program was signalled or killed; no new daemon is recognized
+	phaseExited                    // the program exited by itself; all detached processes are daemons
 )
 
-// Guard runs a program on the orders of a holder, whose Start calls this process with args. It gives the code to exit with, and
-// does not return before the program has ended, and all that it started, except for daemons: they have left its session, and have no
-// parent any more.
+// Guard runs a program on the orders of a holder, whose Start runs this process with args. It
+// returns the code to exit with, but only after the program and all its descendants have exited. It
+// does not wait for daemons: processes that have left the program's session and lost their parent.
 func Guard(args []string) int {
 	var program []string
-	if len(args) > 1 && args[0] == fromPipe {
+	if len(args) > 1 && args[0] == argProgramPipe {
 		n, err := strconv.Atoi(args[1])
 		if err == nil {
 			program, err = readProgram(os.NewFile(uintptr(n), "program"))
 		}
 		if err != nil {
-			return fail(codeFailed, "the program's name did not arrive: %v", err)
+			return printError(codeFailed, "the program's name did not arrive: %v", err)
 		}
 		args = args[2:]
-	} else if len(args) > 4 { // by a holder that has been running since before an upgrade
+	} else if len(args) > 4 { // a holder that was started before an upgrade passes the program in args
 		program, args = args[4:], args[:4]
 	}
-	leave := len(args) == 5 && args[4] == leaving
+	leave := len(args) == 5 && args[4] == argLeave
 	if leave {
 		args = args[:4]
 	}
 	if len(args) != 4 || len(program) == 0 {
-		return fail(codeFailed, "this is no command to type; see: chubby help lock")
+		return printError(codeFailed, "this is no command to type; see: chubby help lock")
 	}
 	in, err1 := strconv.Atoi(args[0])
 	out, err2 := strconv.Atoi(args[1])
 	killAfter, err3 := time.ParseDuration(args[2])
 	if err := errors.Join(err1, err2, err3); err != nil {
-		return fail(codeFailed, "%v", err)
+		return printError(codeFailed, "%v", err)
 	}
-	// The program ends with the thread that started it, so that must be one that lasts as long as this process.
+	// The kernel kills the program when the thread that started it exits, so this thread must live
+	// as long as the process.
 	runtime.LockOSThread()
 	unix.CloseOnExec(in)
 	unix.CloseOnExec(out)
-	disguise()
-	adopt()
-	// Whoever ends all of a session or service means the program, and that is for the holder to pass on. The signals are taken and
-	// not ignored, because a program inherits what is ignored. The last one comes when nobody reads the error output.
+	setProcessName()
+	becomeSubreaper()
+	// A signal to a whole session or service is meant for the program, and must not end the guard.
+	// The signals are caught and not ignored, because the program would inherit ignored signals.
+	// SIGPIPE arrives if stderr has no reader.
 	ignored, signals, children := make(chan os.Signal, 1), make(chan os.Signal, 8), make(chan os.Signal, 1)
-	notify(ignored, unix.SIGPIPE)
-	notify(signals, unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGQUIT, unix.SIGUSR1, unix.SIGUSR2)
-	notify(children, unix.SIGCHLD)
+	notifyUnlessIgnored(ignored, unix.SIGPIPE)
+	notifyUnlessIgnored(signals, unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGQUIT, unix.SIGUSR1, unix.SIGUSR2)
+	notifyUnlessIgnored(children, unix.SIGCHLD)
 
 	orders := make(chan string)
-	// Nobody waits for it: it reads for as long as the process lives.
-	go read(os.NewFile(uintptr(in), "orders"), orders)
+	// This goroutine has no owner: it reads for as long as the process lives.
+	go readOrders(os.NewFile(uintptr(in), "orders"), orders)
 	report := os.NewFile(uintptr(out), "report")
-	g := &guard{name: program[0], killAfter: killAfter, pause: tickSoon, leave: leave, hailed: make(map[int]bool), relay: newRelay()}
-	if !g.obey(<-orders) || bootTime() >= g.until {
-		return codeFailed // the holder has gone, or stood still, before anything was begun
+	g := &guard{
+		programName:       program[0],
+		killAfter:         killAfter,
+		scanInterval:      exitPollInterval,
+		leaveChildren:     leave,
+		terminatedOrphans: make(map[int]bool),
+		relay:             newSignalRelay(),
 	}
-	if code := g.start(args[3], program); code != 0 {
+	if !g.applyOrder(<-orders) || bootTime() >= g.deadline {
+		return codeFailed // the holder died or stalled before the program was started
+	}
+	if code := g.startProgram(args[3], program); code != 0 {
 		return code
 	}
-	if g.group != 0 {
-		fmt.Fprintf(report, "program %d\n", -g.group)
+	if g.processGroup != 0 {
+		fmt.Fprintf(report, "program %d\n", -g.processGroup)
 	} else {
 		fmt.Fprintf(report, "program %d\n", g.pid)
 	}
-	return g.run(orders, children, signals)
+	return g.superviseProgram(orders, children, signals)
 }
 
-// notify has signals sent to c, but not those that whoever called us wants ignored.
-func notify(c chan<- os.Signal, signals ...os.Signal) {
-	if heard := Heard(signals...); len(heard) > 0 { // Notify without a list is all signals
-		signal.Notify(c, heard...)
+// notifyUnlessIgnored is signal.Notify for the signals that this process did not inherit as
+// ignored.
+func notifyUnlessIgnored(c chan<- os.Signal, signals ...os.Signal) {
+	if caught := NotIgnored(signals...); len(caught) > 0 { // an empty list would catch all signals
+		signal.Notify(c, caught...)
 	}
 }
 
-// fromPipe is Guard's first argument. The next one is the pipe that has the program and its arguments: as arguments of this process they
-// would let `pkill -f NAME`, which means the program, end its guard as well.
-const fromPipe = "pipe"
+// argProgramPipe is Guard's first argument. The next argument is the descriptor of a pipe with the
+// program's command line. If the guard had that command line in its own arguments, `pkill -f NAME`
+// would kill the guard together with the program.
+const argProgramPipe = "pipe"
 
-// writeProgram and readProgram pass a command line through a pipe. The number at its front tells whether all of it has come.
+// writeProgram sends a command line through a pipe. It begins with the number of words, so that
+// readProgram can detect a truncated command line.
 func writeProgram(to io.Writer, program []string) error {
 	_, err := io.WriteString(to, strconv.Itoa(len(program))+"\x00"+strings.Join(program, "\x00")+"\x00")
 	return err
@@ -153,98 +167,111 @@ func readProgram(from io.ReadCloser) ([]string, error) {
 	return words[1 : len(words)-1], nil
 }
 
-// read passes orders on.
-func read(from *os.File, to chan<- string) {
+// readOrders sends each line from the holder's pipe to the channel, and closes the channel at EOF.
+func readOrders(from *os.File, to chan<- string) {
 	defer close(to)
 	for s := bufio.NewScanner(from); s.Scan(); {
 		to <- s.Text()
 	}
 }
 
-func fail(code int, format string, args ...any) int {
+// printError prints a message to stderr and returns code.
+func printError(code int, format string, args ...any) int {
 	fmt.Fprintf(os.Stderr, "chubby: "+format+"\n", args...)
 	return code
 }
 
-func (g *guard) start(place string, program []string) int {
+// startProgram starts the program in the process group place, or in its own group for argOwnGroup.
+// It returns 0, or the exit code for a program that cannot be started.
+func (g *guard) startProgram(place string, program []string) int {
 	cmd := exec.Command(program[0], program[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	dieTogether(cmd.SysProcAttr)
-	if place != ownGroup {
+	killWithParent(cmd.SysProcAttr)
+	if place != argOwnGroup {
 		cmd.SysProcAttr.Pgid, _ = strconv.Atoi(place)
 	}
 	switch err := cmd.Start(); {
 	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
-		return fail(codeNotFound, "%v", err)
+		return printError(codeNotFound, "%v", err)
 	case err != nil:
-		return fail(codeCannotRun, "%v", err)
+		return printError(codeCannotRun, "%v", err)
 	}
 	g.pid = cmd.Process.Pid
-	if place == ownGroup {
-		g.group = g.pid
+	if place == argOwnGroup {
+		g.processGroup = g.pid
 	}
 	return 0
 }
 
 const (
-	tick     = 100 * time.Millisecond // at the clock: timers stand still while a machine sleeps
-	tickSoon = 10 * time.Millisecond  // for what is about to end
-	tellLate = time.Second
-	lookMost = 5 * time.Second // between two looks at the processes
+	// clockPollInterval is how often the guard reads the clock, because timers stop while a machine
+	// is suspended.
+	clockPollInterval = 100 * time.Millisecond
+	// exitPollInterval is how often the guard checks on processes that are about to exit.
+	exitPollInterval = 10 * time.Millisecond
+	// leftoversReportDelay is how long after the program's exit the guard names its surviving
+	// children.
+	leftoversReportDelay = time.Second
+	// maxScanInterval is the longest pause between two scans of the process table, unless scans are
+	// slow.
+	maxScanInterval = 5 * time.Second
 )
 
-func (g *guard) run(orders <-chan string, children, signals <-chan os.Signal) int {
-	var ended time.Duration
+// superviseProgram is the guard's main loop. It follows the holder's orders, stops the program at
+// its deadline, and returns the program's exit code when there is nothing left to wait for.
+func (g *guard) superviseProgram(orders <-chan string, children, signals <-chan os.Signal) int {
+	var exitedAt time.Duration
 	for {
 		now := bootTime()
-		fewer, alone := g.reap()
-		if g.ended && ended == 0 {
-			ended = now
-			for len(signals) > 0 { // they came before the program ended
-				g.own(<-signals)
+		reaped, noneLeft := g.reapChildren()
+		if g.programExited && exitedAt == 0 {
+			exitedAt = now
+			for len(signals) > 0 { // these signals arrived before the program exited
+				g.recordDirectSignal(<-signals)
 			}
-			g.conclude()
+			g.setPhaseAfterExit()
 		}
-		if g.ended && alone {
-			return g.code
+		if g.programExited && noneLeft {
+			return g.programExitCode
 		}
-		if now >= g.next || fewer && (g.ended || g.phase == ending) {
-			g.look()
+		if now >= g.nextScan || reaped && (g.programExited || g.phase == phaseTerminating) {
+			g.scanDescendants()
 		}
-		if g.ended && (len(g.left) == 0 || g.leave && !g.asked && g.stopped == 0) {
-			return g.code
+		if g.programExited && (len(g.descendants) == 0 || g.leaveChildren && !g.endRequested && g.stoppedAt == 0) {
+			return g.programExitCode
 		}
-		s, wait := g.relay.next(now)
+		s, wait := g.relay.nextDue(now)
 		if s != 0 {
-			g.pass(s)
+			g.forwardSignal(s)
 		}
-		wait = min(wait, tick)
+		wait = min(wait, clockPollInterval)
 		switch {
-		case g.killing || g.stopped > 0 && now >= g.stopped+g.killAfter:
+		case g.killing || g.stoppedAt > 0 && now >= g.stoppedAt+g.killAfter:
 			g.killing = true
-			g.send(unix.SIGKILL) // again and again: a process may have begun another one just before
-			wait = tickSoon
-		case g.stopped > 0:
-			wait = min(wait, g.stopped+g.killAfter-now)
-		case now >= g.until:
-			g.stop()
+			g.signalDescendants(unix.SIGKILL) // repeated, because a process may just have forked
+			wait = exitPollInterval
+		case g.stoppedAt > 0:
+			wait = min(wait, g.stoppedAt+g.killAfter-now)
+		case now >= g.deadline:
+			g.stopProgram()
 		default:
-			wait = min(wait, g.until-now)
+			wait = min(wait, g.deadline-now)
 		}
-		if g.ended && !g.told && g.stopped == 0 && now >= ended+tellLate {
-			g.told = true
-			fail(0, "%s has ended; the lock stays until what it has left running does: %s", filepath.Base(g.name), names(g.left))
+		if g.programExited && !g.leftoversReported && g.stoppedAt == 0 && now >= exitedAt+leftoversReportDelay {
+			g.leftoversReported = true
+			printError(0, "%s has ended; the lock stays until what it has left running does: %s",
+				filepath.Base(g.programName), formatProcesses(g.descendants))
 		}
-		t := time.NewTimer(max(0, min(wait, g.next-now)))
+		t := time.NewTimer(max(0, min(wait, g.nextScan-now)))
 		select {
 		case o, ok := <-orders:
-			if !ok || !g.obey(o) {
-				g.stop()
+			if !ok || !g.applyOrder(o) {
+				g.stopProgram()
 				orders = nil
 			}
 		case s := <-signals:
-			g.own(s)
+			g.recordDirectSignal(s)
 		case <-children:
 		case <-t.C:
 		}
@@ -252,111 +279,121 @@ func (g *guard) run(orders <-chan string, children, signals <-chan os.Signal) in
 	}
 }
 
-// obey does what the holder says. It reports false if that is to stop.
-func (g *guard) obey(order string) bool {
+// applyOrder carries out one order from the holder. It returns false for "stop" or an unknown
+// order.
+func (g *guard) applyOrder(order string) bool {
 	word, number, _ := strings.Cut(order, " ")
 	n, err := strconv.ParseInt(number, 10, 64)
 	switch {
 	case word == "until" && err == nil:
-		g.until = time.Duration(n)
+		g.deadline = time.Duration(n)
 	case word == "signal" && err == nil:
-		g.relay.order(syscall.Signal(n), bootTime(), relayWait)
+		g.relay.scheduleForward(syscall.Signal(n), bootTime(), forwardDelay)
 	default:
 		return false
 	}
 	return true
 }
 
-// ends tells whether a signal means that the program is to end, with all that it has started.
-func ends(s os.Signal) bool { return s == unix.SIGTERM || s == unix.SIGINT }
+// isTerminationSignal reports whether s asks the program and all its descendants to end.
+func isTerminationSignal(s os.Signal) bool { return s == unix.SIGTERM || s == unix.SIGINT }
 
-// own takes note of a signal to this process. Who sends it here has sent it to all, and the program falls apart.
-func (g *guard) own(s os.Signal) {
-	g.relay.own(s.(syscall.Signal), bootTime())
-	if ends(s) {
-		g.asked, g.phase, g.next = true, ending, 0
+// recordDirectSignal records a signal that was sent to the guard itself. Such a signal went to all
+// processes of the service, so the program has it too, and may be exiting already.
+func (g *guard) recordDirectSignal(s os.Signal) {
+	g.relay.recordDirect(s.(syscall.Signal), bootTime())
+	if isTerminationSignal(s) {
+		g.endRequested, g.phase, g.nextScan = true, phaseTerminating, 0
 	}
 }
 
-// pass sends a signal to the program, as the holder has said.
-func (g *guard) pass(s syscall.Signal) {
-	if ends(s) {
-		g.asked = true
-		g.end()
+// forwardSignal sends a signal that the holder ordered to the program and its descendants.
+func (g *guard) forwardSignal(s syscall.Signal) {
+	if isTerminationSignal(s) {
+		g.endRequested = true
+		g.beginTermination()
 	}
-	g.send(s)
-	if g.stopped > 0 {
-		g.send(unix.SIGCONT) // who is stopped can do nothing before it ends
+	g.signalDescendants(s)
+	if g.stoppedAt > 0 {
+		g.signalDescendants(unix.SIGCONT) // a stopped process must resume to handle the signal
 	}
 }
 
-// end begins the last phase, before the program is told.
-func (g *guard) end() {
-	if g.phase == ending {
+// beginTermination enters phaseTerminating. It first scans for daemons, which can be told from the
+// program's other descendants only before the program is signalled.
+func (g *guard) beginTermination() {
+	if g.phase == phaseTerminating {
 		return
 	}
-	if known := g.outside; !g.ended {
-		g.phase = closing
-		g.family()
-		if g.reap(); g.ended {
-			g.outside = known // it was falling apart while we looked
+	if known := g.otherSessions; !g.programExited {
+		g.phase = phaseBeforeSignal
+		g.listDescendants()
+		g.reapChildren()
+		if g.programExited {
+			g.otherSessions = known // the program exited during the scan, so the scan is unreliable
 		}
 	}
-	g.phase, g.next, g.pause = ending, 0, tickSoon
+	g.phase, g.nextScan, g.scanInterval = phaseTerminating, 0, exitPollInterval
 }
 
-// conclude judges what the program has left running when it ended. If it was killed, or told to end, that is work which is not done.
-func (g *guard) conclude() {
+// setPhaseAfterExit decides how to treat the descendants of a program that has exited. If the
+// program was killed or asked to end, they are unfinished work and not daemons.
+func (g *guard) setPhaseAfterExit() {
 	switch {
-	case g.phase == ending:
-	case g.code > codeSignal && g.code <= codeSignal+64: // su and shells give such a code when their command was killed
-		g.phase = ending
+	case g.phase == phaseTerminating:
+	case g.programExitCode > codeSignalBase && g.programExitCode <= codeSignalBase+64:
+		// su and shells exit with such a code when their command was killed.
+		g.phase = phaseTerminating
 	default:
-		g.phase = over
+		g.phase = phaseExited
 	}
-	g.next, g.pause = 0, tickSoon
+	g.nextScan, g.scanInterval = 0, exitPollInterval
 }
 
-// look finds out who comes from the program. That costs the more the more processes there are, so pauses grow.
-func (g *guard) look() {
+// scanDescendants updates g.descendants and schedules the next scan. A scan reads the whole process
+// table, which can be expensive, so the pause between scans grows.
+func (g *guard) scanDescendants() {
 	began := bootTime()
-	g.left = g.family()
-	if len(g.left) == 0 { // somebody may have lost his parent while the list was read, and been overlooked
-		g.left = g.family()
+	g.descendants = g.listDescendants()
+	if len(g.descendants) == 0 { // the scan can miss a process that changes its parent meanwhile
+		g.descendants = g.listDescendants()
 	}
 	took := bootTime() - began
-	g.pause = min(g.pause*3/2, max(lookMost, 200*took))
-	g.next = began + max(g.pause, 20*took)
-	if g.stopped > 0 || g.asked && g.ended {
-		g.hail()
+	g.scanInterval = min(g.scanInterval*3/2, max(maxScanInterval, 200*took))
+	g.nextScan = began + max(g.scanInterval, 20*took)
+	if g.stoppedAt > 0 || g.endRequested && g.programExited {
+		g.terminateOrphans()
 	}
 }
 
-// hail sends SIGTERM to those outside the program's session that have lost their parent. Before, that was for the parent to do, as su and
-// sudo do, and to many the second time means "at once".
-func (g *guard) hail() {
-	for _, p := range g.left {
-		if p.away && p.orphan && !g.hailed[p.pid] {
-			g.hailed[p.pid] = true
-			g.note(p.pid, unix.Kill(p.pid, unix.SIGTERM))
-			g.note(p.pid, unix.Kill(p.pid, unix.SIGCONT))
+// terminateOrphans sends SIGTERM once to each descendant in another session that has lost its
+// parent. While the parent lives, it passes the signal on, as su and sudo do. The guard does not
+// add a second SIGTERM then, because many programs take that as "exit at once".
+func (g *guard) terminateOrphans() {
+	for _, p := range g.descendants {
+		if p.inOtherSession && p.orphan && !g.terminatedOrphans[p.pid] {
+			g.terminatedOrphans[p.pid] = true
+			g.reportIfDenied(p.pid, unix.Kill(p.pid, unix.SIGTERM))
+			g.reportIfDenied(p.pid, unix.Kill(p.pid, unix.SIGCONT))
 		}
 	}
 }
 
-// stop has the program end, within killAfter.
-func (g *guard) stop() {
-	if g.stopped == 0 {
-		g.stopped = bootTime()
-		g.end()
-		g.relay.order(unix.SIGTERM, g.stopped, min(relayWait, g.killAfter/10))
+// stopProgram schedules SIGTERM for the program. The main loop sends SIGKILL after killAfter.
+func (g *guard) stopProgram() {
+	if g.stoppedAt == 0 {
+		g.stoppedAt = bootTime()
+		g.beginTermination()
+		g.relay.scheduleForward(unix.SIGTERM, g.stoppedAt, min(forwardDelay, g.killAfter/10))
 	}
 }
 
-// reap takes note of processes that have ended, and reports whether there were any, and whether none is left.
+// reapChildren collects the child processes that have exited. It reports whether it collected any,
+// and whether none is left.
 //
-// It is the only place where the number of the program, or of its group, becomes free for others: so no signal goes astray.
-func (g *guard) reap() (fewer, alone bool) {
+// Only here does the program's process ID, or that of its group, become free for reuse. So no
+// signal can reach an unrelated process.
+func (g *guard) reapChildren() (reaped, noneLeft bool) {
 	for {
 		var status unix.WaitStatus
 		pid, err := unix.Wait4(-1, &status, unix.WNOHANG, nil)
@@ -364,25 +401,25 @@ func (g *guard) reap() (fewer, alone bool) {
 		case err == unix.EINTR:
 			continue
 		case err != nil:
-			return fewer, !g.groupLives()
+			return reaped, !g.isGroupAlive()
 		case pid == 0:
-			return fewer, false
+			return reaped, false
 		case pid == g.pid:
-			g.ended, g.code = true, exitCode(syscall.WaitStatus(status))
+			g.programExited, g.programExitCode = true, exitCode(syscall.WaitStatus(status))
 		}
-		fewer = true
+		reaped = true
 	}
 }
 
-// process is one that comes from the program.
+// process is the program or one of its descendants.
 type process struct {
-	pid, group int
-	name       string
-	away       bool // it is in another session
-	orphan     bool // its parent has ended
+	pid, group     int
+	name           string
+	inOtherSession bool // the process has left the program's session
+	orphan         bool // the process's parent has exited
 }
 
-func names(list []process) string {
+func formatProcesses(list []process) string {
 	var b strings.Builder
 	for i, p := range list {
 		if i == 10 {
@@ -397,24 +434,27 @@ func names(list []process) string {
 	return b.String()
 }
 
-// send sends a signal to the program and what it has started. Who is in another session gets it from the one that began that, as su does,
-// but SIGKILL cannot be passed on.
-func (g *guard) send(s syscall.Signal) {
-	// The group first, in one step: nobody in it begins a process between two signals.
-	if g.group != 0 && !g.ended {
-		g.note(g.pid, unix.Kill(-g.group, s))
+// signalDescendants sends a signal to the program and its descendants. A process in another session
+// gets the signal from its parent instead, such as su. Only SIGKILL and SIGCONT are sent to such a
+// process directly.
+func (g *guard) signalDescendants(s syscall.Signal) {
+	// Signal the process group first and in one call, so that no process in it can fork in between.
+	if g.processGroup != 0 && !g.programExited {
+		g.reportIfDenied(g.pid, unix.Kill(-g.processGroup, s))
 	}
-	for _, p := range g.family() {
-		if (p.group != g.group || g.ended) && (!p.away || s == unix.SIGKILL || s == unix.SIGCONT) {
-			g.note(p.pid, unix.Kill(p.pid, s))
+	for _, p := range g.listDescendants() {
+		missedByGroup := p.group != g.processGroup || g.programExited
+		if missedByGroup && (!p.inOtherSession || s == unix.SIGKILL || s == unix.SIGCONT) {
+			g.reportIfDenied(p.pid, unix.Kill(p.pid, s))
 		}
 	}
 }
 
-// note tells, once, that a process does not take signals from here.
-func (g *guard) note(pid int, err error) {
-	if err == unix.EPERM && !g.denied {
-		g.denied = true
-		fail(0, "%s (%d) runs as another user and does not get signals from here; start chubby as that user", filepath.Base(g.name), pid)
+// reportIfDenied prints a warning, once, if err means that the guard may not signal a process.
+func (g *guard) reportIfDenied(pid int, err error) {
+	if err == unix.EPERM && !g.deniedReported {
+		g.deniedReported = true
+		printError(0, "%s (%d) runs as another user and does not get signals from here; start chubby as that user",
+			filepath.Base(g.programName), pid)
 	}
 }

@@ -18,22 +18,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Program is the holder's end. Its methods are for one goroutine.
+// Program is the holder's handle for a supervised program. Its methods are not safe for concurrent
+// use.
 type Program struct {
-	cmd    *exec.Cmd
-	mark   string // a variable in the environment of guard and program, and of nobody else
-	orders *os.File
-	done   chan struct{}
-	wg     sync.WaitGroup
+	cmd       *exec.Cmd
+	envMarker string // an environment variable that only the guard and its descendants have
+	orders    *os.File
+	done      chan struct{}
+	wg        sync.WaitGroup
 
 	mu struct {
 		sync.Mutex
-		program int // what kill(2) calls it: its group, as a negative number, or itself if it shares ours; 0 = not known yet
+		// program is the argument for kill(2): the negated ID of the program's group, or its
+		// process ID if it shares the holder's group. It is 0 until the guard has reported it.
+		program int
 	}
-	err error // set before done is closed
+	err error // the result of waiting for the guard; set before done is closed
 }
 
-// Start runs the program, which may run for the time given if nothing more is said. An error means that it was not started.
+// Start runs the program, which is stopped after allowed unless Allow extends that time. An error
+// means that the program was not started.
 func Start(o Options, allowed time.Duration) (*Program, error) {
 	until := bootTime() + allowed
 	in, orders, err := os.Pipe()
@@ -54,24 +58,34 @@ func Start(o Options, allowed time.Duration) (*Program, error) {
 		return nil, err
 	}
 	defer program.Close()
-	place := ownGroup
+	place := argOwnGroup
 	if o.Terminal {
 		place = strconv.Itoa(unix.Getpgrp())
 	}
-	args := []string{fromPipe, strconv.Itoa(int(bequeath(program))), strconv.Itoa(int(bequeath(in))), strconv.Itoa(int(bequeath(out))), o.KillAfter.String(), place}
+	args := []string{
+		argProgramPipe,
+		strconv.Itoa(int(makeInheritable(program))),
+		strconv.Itoa(int(makeInheritable(in))),
+		strconv.Itoa(int(makeInheritable(out))),
+		o.KillAfter.String(),
+		place,
+	}
 	if o.Leave {
-		args = append(args, leaving)
+		args = append(args, argLeave)
 	}
 	l := &Program{orders: orders, done: make(chan struct{})}
 	l.cmd = exec.Command(o.Guard[0], append(o.Guard[1:len(o.Guard):len(o.Guard)], args...)...)
-	l.cmd.Args[0] = filepath.Base(o.Guard[0]) // its folder may be the program's, too
-	self(l.cmd)
-	l.mark = fmt.Sprintf("GUARD_MARK=%d.%d", os.Getpid(), until)
+	l.cmd.Args[0] = filepath.Base(o.Guard[0]) // `pkill -f` on the program's directory must not match
+	useRunningExecutable(l.cmd)
+	l.envMarker = fmt.Sprintf("GUARD_MARK=%d.%d", os.Getpid(), until)
 	l.cmd.Env, l.cmd.Stdin, l.cmd.Stdout, l.cmd.Stderr = o.Env, o.Stdin, o.Stdout, o.Stderr
-	l.cmd.Env = append(l.cmd.Environ(), l.mark)
-	l.cmd.WaitDelay = time.Second                           // for outputs that are no files, and that a daemon of the program keeps open
-	l.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // what is typed at a terminal, or sent to our group, is not for the guard
-	l.allow(until)
+	l.cmd.Env = append(l.cmd.Environ(), l.envMarker)
+	// WaitDelay limits the wait for an output that is not a file, which a daemon may keep open.
+	l.cmd.WaitDelay = time.Second
+	// In its own process group the guard gets no signals from the terminal or for the holder's
+	// group.
+	l.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	l.sendDeadline(until)
 	if err := l.cmd.Start(); err != nil {
 		orders.Close()
 		report.Close()
@@ -80,24 +94,27 @@ func Start(o Options, allowed time.Duration) (*Program, error) {
 	}
 	l.wg.Go(func() {
 		defer words.Close()
-		_ = writeProgram(words, o.Program) // what the guard does not get it says itself
+		_ = writeProgram(words, o.Program) // the guard reports an incomplete command line itself
 	})
 	l.wg.Go(func() {
 		defer close(l.done)
-		l.read(report)
+		l.readReport(report)
 		l.err = l.cmd.Wait()
-		words.Close() // a guard that was killed has not read it
+		words.Close() // unblocks writeProgram if the guard was killed before it read the pipe
 		if s, ok := l.cmd.ProcessState.Sys().(syscall.WaitStatus); ok && s.Signaled() {
-			l.killProgram()    // at once: its number is not given to others so soon
-			killMarked(l.mark) // it may have begun just before, and be in no report yet
+			// The guard was killed. Kill the program at once, before its process ID can be reused.
+			// The marker finds a program that the guard started but has not reported yet.
+			l.killProgram()
+			killMarked(l.envMarker)
 		}
 	})
 	return l, nil
 }
 
-// bequeath lets the next child have a file under the number that it has here. ExtraFiles would put it in the place of one that
-// the program is to inherit from whoever called us.
-func bequeath(f *os.File) (number uintptr) {
+// makeInheritable lets the next child process inherit f under its current descriptor, which it
+// returns. ExtraFiles is not used, because it would overwrite descriptors from 3 on, which the
+// program should inherit from this process's caller.
+func makeInheritable(f *os.File) (number uintptr) {
 	c, err := f.SyscallConn()
 	if err == nil {
 		err = c.Control(func(fd uintptr) {
@@ -106,13 +123,13 @@ func bequeath(f *os.File) (number uintptr) {
 		})
 	}
 	if err != nil {
-		panic(err) // a pipe that was opened just now
+		panic(err) // cannot happen for a pipe that was just opened
 	}
 	return number
 }
 
-// read takes the guard's report, which ends with the guard.
-func (l *Program) read(report *os.File) {
+// readReport reads the program's process ID from the guard, and returns when the guard exits.
+func (l *Program) readReport(report *os.File) {
 	defer report.Close()
 	for s := bufio.NewScanner(report); s.Scan(); {
 		if text, ok := strings.CutPrefix(s.Text(), "program "); ok {
@@ -123,24 +140,27 @@ func (l *Program) read(report *os.File) {
 	}
 }
 
-// Allow tells that the program may run for so long from now, if nothing more is said.
-func (l *Program) Allow(d time.Duration) { l.allow(bootTime() + d) }
+// Allow lets the program run for d from now. The program is stopped then, unless Allow is called
+// again.
+func (l *Program) Allow(d time.Duration) { l.sendDeadline(bootTime() + d) }
 
-func (l *Program) allow(until time.Duration) { l.order("until %d", until) }
+func (l *Program) sendDeadline(until time.Duration) { l.sendOrder("until %d", until) }
 
-// Stop has the program ended: SIGTERM now, SIGKILL after KillAfter.
-func (l *Program) Stop() { l.order("stop") }
+// Stop ends the program: it gets SIGTERM now, and SIGKILL after KillAfter.
+func (l *Program) Stop() { l.sendOrder("stop") }
 
 // Signal passes a signal on to the program.
-func (l *Program) Signal(s syscall.Signal) { l.order("signal %d", int(s)) }
+func (l *Program) Signal(s syscall.Signal) { l.sendOrder("signal %d", int(s)) }
 
-// order writes without waiting, and an order is written whole or not at all: the pipe is full only if the guard stands still, and then
-// it is ended by Kill. A deadline would do worse: who gets no processor before it has passed writes nothing, however empty the pipe.
-func (l *Program) order(format string, args ...any) {
+// sendOrder writes one line to the guard without blocking, either whole or not at all. The pipe is
+// full only if the guard has stalled, and then Kill ends the guard. A write deadline would be
+// worse: if this process got no CPU before the deadline, it would write nothing even to an empty
+// pipe.
+func (l *Program) sendOrder(format string, args ...any) {
 	line := fmt.Appendf(nil, format+"\n", args...)
 	c, err := l.orders.SyscallConn()
 	if err != nil {
-		return // it is closed: nobody is left to tell
+		return // the pipe is closed, so the guard has exited
 	}
 	_ = c.Write(func(fd uintptr) bool {
 		for {
@@ -151,10 +171,10 @@ func (l *Program) order(format string, args ...any) {
 	})
 }
 
-// Kill ends guard and program at once. It is for a guard that does not do what it should.
+// Kill kills the guard and the program at once. It is for a guard that fails to stop the program.
 func (l *Program) Kill() {
 	select {
-	case <-l.done: // the numbers may be others' by now
+	case <-l.done: // the process IDs may have been reused already
 	default:
 		l.killProgram()
 		l.cmd.Process.Kill()
@@ -170,10 +190,11 @@ func (l *Program) killProgram() {
 	}
 }
 
-// Done is closed when the program, and what it has started, has ended.
+// Done is closed when the program and its descendants have exited.
 func (l *Program) Done() <-chan struct{} { return l.done }
 
-// Wait waits for that, and gives the program's exit code. After an error there is none.
+// Wait waits until Done is closed, and returns the program's exit code. After an error that code is
+// unknown.
 func (l *Program) Wait() (code int, err error) {
 	l.wg.Wait()
 	l.orders.Close()

@@ -7,59 +7,70 @@ import (
 	"time"
 )
 
-// relay passes signals from the holder to the program, each once. systemd sends them to all processes of a service when it stops one, and
-// timeout(1) to its command and then to that one's group. To many programs a second SIGTERM means "at once".
+// signalRelay makes sure that the program gets each signal from the holder only once. systemd
+// signals all processes of a service when it stops it, and timeout(1) signals its command and then
+// that command's process group. Many programs take a second SIGTERM as "exit at once".
 //
-// The guard gets what all get, and is in no group with others: so what it gets itself the program has, too.
-type relay struct {
-	had  map[syscall.Signal]time.Duration // when the program got one by itself that the holder has not passed on yet
-	sent map[syscall.Signal]time.Duration // when the last one from the holder was dealt with
-	due  map[syscall.Signal]time.Duration // when one from the holder is to be sent
+// The guard is alone in its process group. So if it gets a signal directly, the signal was sent to
+// all processes, and the program has it too.
+type signalRelay struct {
+	directAt    map[syscall.Signal]time.Duration // when a signal came directly, before the holder's order
+	deliveredAt map[syscall.Signal]time.Duration // when the holder's last order for a signal was settled
+	dueAt       map[syscall.Signal]time.Duration // when a signal that the holder ordered is to be sent
 }
 
 const (
-	relayLast  = 2 * time.Second        // the holder may be so much later than the others
-	relayWait  = 100 * time.Millisecond // or earlier, and then the signal is on its way to us
-	relayAgain = 500 * time.Millisecond // who means a second signal waits for so long
+	// directSignalWindow is how long after a direct signal the holder's order for it is a
+	// duplicate.
+	directSignalWindow = 2 * time.Second
+	// forwardDelay is how long an ordered signal is held back, in case it also arrives directly.
+	forwardDelay = 100 * time.Millisecond
+	// duplicateSignalWindow is how long after one order from the holder the same order is dropped.
+	duplicateSignalWindow = 500 * time.Millisecond
 )
 
-func newRelay() *relay {
-	return &relay{make(map[syscall.Signal]time.Duration), make(map[syscall.Signal]time.Duration), make(map[syscall.Signal]time.Duration)}
-}
-
-// own takes note of a signal to this process.
-func (r *relay) own(s syscall.Signal, now time.Duration) {
-	if _, ok := r.due[s]; ok {
-		delete(r.due, s)
-		r.sent[s] = now
-	} else {
-		r.had[s] = now
+func newSignalRelay() *signalRelay {
+	return &signalRelay{
+		directAt:    make(map[syscall.Signal]time.Duration),
+		deliveredAt: make(map[syscall.Signal]time.Duration),
+		dueAt:       make(map[syscall.Signal]time.Duration),
 	}
 }
 
-// order takes a signal from the holder. It waits for so long whether the signal comes here, too.
-func (r *relay) order(s syscall.Signal, now, wait time.Duration) {
-	had, itself := r.had[s]
-	sent, before := r.sent[s]
-	delete(r.had, s)
+// recordDirect records a signal that the guard got directly, and cancels a pending forward of it.
+func (r *signalRelay) recordDirect(s syscall.Signal, now time.Duration) {
+	if _, ok := r.dueAt[s]; ok {
+		delete(r.dueAt, s)
+		r.deliveredAt[s] = now
+	} else {
+		r.directAt[s] = now
+	}
+}
+
+// scheduleForward schedules a signal that the holder ordered, unless it is a duplicate. The signal
+// becomes due after wait, if it has not arrived directly by then.
+func (r *signalRelay) scheduleForward(s syscall.Signal, now, wait time.Duration) {
+	had, itself := r.directAt[s]
+	sent, before := r.deliveredAt[s]
+	delete(r.directAt, s)
 	switch {
-	case itself && now-had < relayLast:
-		r.sent[s] = now
-	case before && now-sent < relayAgain:
+	case itself && now-had < directSignalWindow:
+		r.deliveredAt[s] = now
+	case before && now-sent < duplicateSignalWindow:
 	default:
-		if _, ok := r.due[s]; !ok {
-			r.due[s] = now + wait
+		if _, ok := r.dueAt[s]; !ok {
+			r.dueAt[s] = now + wait
 		}
 	}
 }
 
-// next gives a signal that is to be sent now, or else 0 and when to ask again.
-func (r *relay) next(now time.Duration) (s syscall.Signal, wait time.Duration) {
-	wait = relayWait
-	for s, at := range r.due {
+// nextDue returns a signal that is due to be sent. If none is, it returns 0 and the time to wait.
+func (r *signalRelay) nextDue(now time.Duration) (s syscall.Signal, wait time.Duration) {
+	wait = forwardDelay
+	for s, at := range r.dueAt {
 		if now >= at {
-			delete(r.due, s)
-			r.sent[s] = now
+			delete(r.dueAt, s)
+			r.deliveredAt[s] = now
 			return s, 0
 		}
 		wait = min(wait, at-now)

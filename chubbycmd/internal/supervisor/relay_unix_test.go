@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// Whoever sends a signal to some or all of the processes, and in which order, the program gets it once.
+// Whoever sends a signal to some or all of the processes, and in which order, the program gets it
+// once.
 func TestRelay(t *testing.T) {
 	const ms = time.Millisecond
 	type event struct {
@@ -30,19 +31,19 @@ func TestRelay(t *testing.T) {
 		"systemd, and then kill HOLDER":    {[]event{{0, true}, {1 * ms, false}, {1000 * ms, false}}, 2},
 		"systemd without the holder, kill": {[]event{{0, true}, {5000 * ms, false}}, 2},
 	} {
-		r, got := newRelay(), 0
+		r, got := newSignalRelay(), 0
 		for now := time.Duration(0); now < 10*time.Second; now += ms {
 			for _, e := range test.events {
 				switch {
 				case e.at != now:
 				case e.own:
 					got++
-					r.own(syscall.SIGTERM, now)
+					r.recordDirect(syscall.SIGTERM, now)
 				default:
-					r.order(syscall.SIGTERM, now, relayWait)
+					r.scheduleForward(syscall.SIGTERM, now, forwardDelay)
 				}
 			}
-			for s, _ := r.next(now); s != 0; s, _ = r.next(now) {
+			for s, _ := r.nextDue(now); s != 0; s, _ = r.nextDue(now) {
 				got++
 			}
 		}

@@ -1,16 +1,19 @@
-// Package supervisor runs a program that must end when a lock is lost, because the lock's next holder may start soon after.
+// Package supervisor runs a program that must end when a lock is lost, because the lock's next
+// holder may start soon after.
 //
-// The process that holds the lock cannot guarantee this alone: if it is killed or stopped, nothing ends its child. So a third process, the
-// guard, runs between the two and does nothing else:
+// The process that holds the lock cannot guarantee this alone: if it is killed or stopped, nothing
+// ends its child. So a third process, the guard, runs between the two and does nothing else:
 //
 //	chubby lock ─── orders ──▶ guard ─── starts, ends ──▶ program ──▶ its children
 //
-// The holder keeps telling the guard until when the program may run. The guard ends the program when that time passes, when the holder
-// orders it, or when the holder is gone. It sends SIGTERM to the program and all that the program has started, and SIGKILL after KillAfter.
+// The holder keeps telling the guard until when the program may run. The guard ends the program
+// when that time passes, when the holder orders it, or when the holder is gone. It sends SIGTERM to
+// the program and all that the program has started, and SIGKILL after KillAfter.
 //
-// On Linux the signals reach all descendants of the program, also in the sessions that su and sudo start for their commands. They do not
-// reach daemons that the program left behind earlier: processes in their own session whose parents have ended. On other systems they reach
-// the program's process group.
+// On Linux the signals reach all descendants of the program, also in the sessions that su and sudo
+// start for their commands. They do not reach daemons that the program left behind earlier:
+// processes in their own session whose parents have ended. On other systems they reach the
+// program's process group.
 //
 //	killed or stopped              the program is ended by
 //	holder                         the guard
@@ -30,44 +33,45 @@ import (
 	"time"
 )
 
-// Options say what to run, and how it ends.
+// Options say which program to run, and how to end it.
 type Options struct {
-	// Guard is a command line that calls the function Guard with the arguments which Start adds. On Linux its first word is only a
-	// name: what is called is this very program, even if an upgrade has replaced its file.
+	// Guard is a command line that calls the function Guard with the arguments that Start appends.
+	// On Linux its first word is only a name: Start executes the running binary, even if an upgrade
+	// has replaced its file.
 	Guard          []string
 	Program        []string
-	Env            []string // nil = this process's
+	Env            []string // nil means the environment of this process
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
 	// KillAfter is the time between SIGTERM and SIGKILL.
 	KillAfter time.Duration
-	// Terminal leaves the program in this process's group: what is typed to end or stop one of them reaches both. Without it the
-	// program leads a group of its own.
+	// Terminal keeps the program in this process's group, so that Ctrl-C and Ctrl-Z reach both.
+	// Otherwise the program gets a process group of its own.
 	Terminal bool
-	// Leave lets the program's children keep running when it has ended by itself. Without it the guard stays until they have ended, too.
-	// It changes nothing on Windows.
+	// Leave lets the program's children keep running after the program has exited by itself.
+	// Otherwise the guard waits until they have exited too. It has no effect on Windows.
 	Leave bool
 }
 
-// Codes that shells and env(1) give where a program has none of its own.
+// Exit codes for a program that has none of its own, the same as shells and env(1) use.
 const (
-	codeFailed    = 125 // the guard failed
-	codeCannotRun = 126
-	codeNotFound  = 127
-	codeSignal    = 128 // and the signal's number
+	codeFailed     = 125 // the guard failed
+	codeCannotRun  = 126
+	codeNotFound   = 127
+	codeSignalBase = 128 // the number of the signal that killed the program is added to this code
 )
 
-// exitCode is that of a process that has ended.
+// exitCode returns the exit code that a shell would report for a process with wait status s.
 func exitCode(s syscall.WaitStatus) int {
 	if s.Signaled() {
-		return codeSignal + int(s.Signal())
+		return codeSignalBase + int(s.Signal())
 	}
 	return s.ExitStatus()
 }
 
-// Heard leaves out signals that whoever started this process wants ignored, as nohup does. Who listened to them would end that, for
-// the programs that it starts as well.
-func Heard(signals ...os.Signal) (list []os.Signal) {
+// NotIgnored returns the signals that this process did not inherit as ignored, as it does under
+// nohup. Catching an ignored signal would enable it again, also for child processes.
+func NotIgnored(signals ...os.Signal) (list []os.Signal) {
 	for _, s := range signals {
 		if !signal.Ignored(s) {
 			list = append(list, s)

@@ -31,7 +31,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// hold is a holder that lets its program run for as long as it runs itself. It does not keep the pipe that is file 3.
+// hold is a holder that lets its program run for as long as it runs itself. It does not keep the
+// pipe that is file 3.
 func hold(args []string) int {
 	lease, _ := time.ParseDuration(args[0])
 	killAfter, _ := time.ParseDuration(args[1])
@@ -58,7 +59,8 @@ func hold(args []string) int {
 	}
 }
 
-// likeSu runs a command as su -c does: in a session of its own, with SIGTERM for the command alone, and ending as that does.
+// likeSu runs a command as su -c does: in a session of its own, with SIGTERM for the command alone,
+// and ending as that does.
 func likeSu(args []string) int {
 	told := make(chan os.Signal, 1)
 	signal.Notify(told, syscall.SIGTERM)
@@ -90,8 +92,8 @@ func inSession(args []string) (*exec.Cmd, error) {
 	return cmd, cmd.Start()
 }
 
-// begin starts a holder of a shell script. What the script writes to file 3 comes out of lines, which ends when nobody is left of
-// all that it started.
+// begin starts a holder of a shell script. What the script writes to file 3 comes out of lines,
+// which ends when nobody is left of all that it started.
 func begin(t *testing.T, lease, killAfter time.Duration, script string) (holder *exec.Cmd, lines *bufio.Reader) {
 	t.Helper()
 	r, w, err := os.Pipe()
@@ -132,14 +134,16 @@ func wantEnd(t *testing.T, lines *bufio.Reader) {
 
 const second = time.Second
 
-// short is a lease that runs out while a test waits for that. A holder that gets no processor for as long loses its program too,
-// and on a busy machine that can happen before the test has begun.
+// short is a lease that runs out while a test waits for that. A holder that gets no processor for
+// as long loses its program too, and on a busy machine that can happen before the test has begun.
 const short = 3 * second
 
-// child is in a script what it starts, and says that it runs: a signal that comes between fork and exec can be lost.
+// child is in a script what it starts, and says that it runs: a signal that comes between fork and
+// exec can be lost.
 const child = `sh -c 'echo begun >&3; exec sleep 1000' &`
 
-// A guard that stands still does not hold its holder up, and of the orders that have room none is lost or torn.
+// A guard that stands still does not hold its holder up, and of the orders that have room none is
+// lost or torn.
 func TestOrdersDoNotWait(t *testing.T) {
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -163,7 +167,8 @@ func TestOrdersDoNotWait(t *testing.T) {
 	}
 }
 
-// Whatever happens to its holder, a program is told to end, and nobody is left of what it has started.
+// Whatever happens to its holder, a program is told to end, and nobody is left of what it has
+// started.
 func TestHolderGone(t *testing.T) {
 	// Who is killed leaves a pipe that ends. Who is stopped does not, but its time runs out.
 	for s, lease := range map[syscall.Signal]time.Duration{syscall.SIGKILL: time.Hour, syscall.SIGSTOP: short} {
@@ -221,7 +226,8 @@ func TestGuardGone(t *testing.T) {
 	}
 }
 
-// The holder knows the program's own code, and not before all is over that the program has left running.
+// The holder knows the program's own code, and not before all is over that the program has left
+// running.
 func TestCodes(t *testing.T) {
 	for script, code := range map[string]int{
 		`exit 3`:          3,
@@ -246,7 +252,8 @@ func TestCodes(t *testing.T) {
 	}
 }
 
-// A program's arguments arrive as they are, however long, and a holder of a release that had them in the guard's own is served, too.
+// A program's arguments arrive as they are, however long, and a holder of a release that had them
+// in the guard's own is served, too.
 func TestArguments(t *testing.T) {
 	long := strings.Repeat("x", 100_000)
 	l, err := Start(Options{
@@ -267,7 +274,7 @@ b" ] && [ ${#3} = 100000 ] && exit 7`, "sh", "", "a\nb", long},
 	}
 	defer to.Close()
 	fmt.Fprintf(to, "until %d\n", bootTime()+time.Hour)
-	old := exec.Command(os.Args[0], "guard", "3", "4", "5s", ownGroup, "sh", "-c", "exit 8")
+	old := exec.Command(os.Args[0], "guard", "3", "4", "5s", argOwnGroup, "sh", "-c", "exit 8")
 	old.ExtraFiles = []*os.File{orders, os.Stderr}
 	if old.Run(); old.ProcessState.ExitCode() != 8 {
 		t.Errorf("in the old way: %v", old.ProcessState)

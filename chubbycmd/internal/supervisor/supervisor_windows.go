@@ -13,26 +13,31 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// Program is the holder's end. Its methods are for one goroutine.
+// Program is the holder's handle for a supervised program. Its methods are not safe for concurrent
+// use.
 type Program struct {
 	cmd   *exec.Cmd
 	job   windows.Handle
 	timer *time.Timer
 	done  chan struct{}
 	wg    sync.WaitGroup
-	err   error // set before done is closed
+	err   error // the result of waiting for the program; set before done is closed
 }
 
-// Start runs the program, which may run for the time given if nothing more is said. An error means that it was not started.
+// Start runs the program, which is stopped after allowed unless Allow extends that time. An error
+// means that the program was not started.
 func Start(o Options, allowed time.Duration) (*Program, error) {
 	job, err := windows.CreateJobObject(nil, nil)
 	if err != nil {
 		return nil, err
 	}
-	// The job's last handle is ours: when this process ends, however it does, all in the job is ended.
+	// This process has the job's only handle. However it exits, the kernel then kills the whole
+	// job.
 	info := windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION{}
 	info.BasicLimitInformation.LimitFlags = windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE
-	if _, err := windows.SetInformationJobObject(job, windows.JobObjectExtendedLimitInformation, uintptr(unsafe.Pointer(&info)), uint32(unsafe.Sizeof(info))); err != nil {
+	_, err = windows.SetInformationJobObject(job, windows.JobObjectExtendedLimitInformation,
+		uintptr(unsafe.Pointer(&info)), uint32(unsafe.Sizeof(info)))
+	if err != nil {
 		windows.CloseHandle(job)
 		return nil, err
 	}
@@ -43,7 +48,8 @@ func Start(o Options, allowed time.Duration) (*Program, error) {
 		windows.CloseHandle(job)
 		return nil, err
 	}
-	process, err := windows.OpenProcess(windows.PROCESS_SET_QUOTA|windows.PROCESS_TERMINATE, false, uint32(l.cmd.Process.Pid))
+	const access = windows.PROCESS_SET_QUOTA | windows.PROCESS_TERMINATE
+	process, err := windows.OpenProcess(access, false, uint32(l.cmd.Process.Pid))
 	if err == nil {
 		err = windows.AssignProcessToJobObject(job, process)
 		windows.CloseHandle(process)
@@ -62,26 +68,28 @@ func Start(o Options, allowed time.Duration) (*Program, error) {
 	return l, nil
 }
 
-// Allow tells that the program may run for so long from now, if nothing more is said.
+// Allow lets the program run for d from now. The program is stopped then, unless Allow is called
+// again.
 func (l *Program) Allow(d time.Duration) { l.timer.Reset(d) }
 
-// Stop has the program ended, which is at once here.
+// Stop kills the program at once, because Windows has no SIGTERM.
 func (l *Program) Stop() { l.Kill() }
 
-// Signal ends the program if s is one that ends programs. Those of the console reach it by themselves.
+// Signal kills the program if s is SIGTERM. Signals from the console reach the program directly.
 func (l *Program) Signal(s syscall.Signal) {
 	if s == syscall.SIGTERM {
 		l.Kill()
 	}
 }
 
-// Kill ends the program, and what it has started.
+// Kill kills the program and all processes that it has started.
 func (l *Program) Kill() { windows.TerminateJobObject(l.job, codeFailed) }
 
 // Done is closed when the program has ended.
 func (l *Program) Done() <-chan struct{} { return l.done }
 
-// Wait waits for that, and gives the program's exit code. After an error there is none.
+// Wait waits until Done is closed, and returns the program's exit code. After an error that code is
+// unknown.
 func (l *Program) Wait() (code int, err error) {
 	l.wg.Wait()
 	l.timer.Stop()
@@ -93,7 +101,7 @@ func (l *Program) Wait() (code int, err error) {
 	return l.cmd.ProcessState.ExitCode(), nil
 }
 
-// Guard is not needed here.
+// Guard only prints an error, because on Windows a job object does the guard's work.
 func Guard([]string) int {
 	fmt.Fprintln(os.Stderr, "chubby: this is no command to type; see: chubby help lock")
 	return codeFailed

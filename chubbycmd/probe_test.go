@@ -14,8 +14,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// Any address will do: the members that it names are asked as well. Who is silent delays the page by less than three seconds, and
-// by less if somebody else has answered.
+// Any address will do: the members that it names are asked as well. Who is silent delays the page
+// by less than three seconds, and by less if somebody else has answered.
 func TestSurvey(t *testing.T) {
 	members := []chubby.Member{{ID: "a", Addr: "a:1"}, {ID: "b", Addr: "b:1"}, {ID: "c", Addr: "c:1"}}
 	for name, test := range map[string]struct {
@@ -25,15 +25,15 @@ func TestSurvey(t *testing.T) {
 		within time.Duration
 	}{
 		"one address":      {[]string{"b:1"}, "", "b:1 a:1 c:1 ", 20 * time.Millisecond},
-		"one is silent":    {[]string{"b:1", "a:1", "c:1"}, "c:1", "b:1 a:1 c:1? ", 10*time.Millisecond + surveyMore},
-		"all are silent":   {[]string{"a:1", "b:1"}, "a:1 b:1", "a:1? b:1? ", surveyMost},
+		"one is silent":    {[]string{"b:1", "a:1", "c:1"}, "c:1", "b:1 a:1 c:1? ", 10*time.Millisecond + probeStragglerTimeout},
+		"all are silent":   {[]string{"a:1", "b:1"}, "a:1 b:1", "a:1? b:1? ", probeTimeout},
 		"by another name":  {[]string{"x:1"}, "", "x:1 a:1 b:1 c:1 ", 20 * time.Millisecond},
-		"a wrong one, too": {[]string{"x:2", "a:1"}, "x:2", "x:2? a:1 b:1 c:1 ", 10*time.Millisecond + surveyMore},
+		"a wrong one, too": {[]string{"x:2", "a:1"}, "x:2", "x:2? a:1 b:1 c:1 ", 10*time.Millisecond + probeStragglerTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				start := time.Now()
-				list, err := survey(t.Context(), test.addrs, func(ctx context.Context, addr string) (chubby.Probed, error) {
+				list, err := probeAll(t.Context(), test.addrs, func(ctx context.Context, addr string) (chubby.Probed, error) {
 					p := chubby.Probed{Addr: addr, Status: chubby.Status{ID: addr[:1], Members: members}}
 					wait := 10 * time.Millisecond
 					if slices.Contains(strings.Fields(test.silent), addr) {
@@ -65,14 +65,14 @@ func TestSurvey(t *testing.T) {
 // Members that name each other without end are not asked without end.
 func TestSurveyIsBounded(t *testing.T) {
 	var n atomic.Int64
-	list, err := survey(t.Context(), []string{"0:1"}, func(_ context.Context, addr string) (chubby.Probed, error) {
+	list, err := probeAll(t.Context(), []string{"0:1"}, func(_ context.Context, addr string) (chubby.Probed, error) {
 		var more []chubby.Member
 		for range 10 {
 			more = append(more, chubby.Member{Addr: fmt.Sprint(n.Add(1), ":1")})
 		}
 		return chubby.Probed{Addr: addr, Status: chubby.Status{Members: more}}, nil
 	})
-	if err != nil || len(list) != surveyAddrs {
+	if err != nil || len(list) != maxProbedAddrs {
 		t.Errorf("%d were asked, %v", len(list), err)
 	}
 }

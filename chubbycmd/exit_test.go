@@ -10,7 +10,8 @@ import (
 	"github.com/chubbygo/chubby/internal/config/credential"
 )
 
-// A setting is missing or wrong, so the cell is not reached. The error names the setting: whoever follows it is let in.
+// A setting is missing or wrong, so the cell is not reached. The error names the setting: whoever
+// follows it is let in.
 func TestCuresOfWrongSettings(t *testing.T) {
 	dir := bare(t)
 	secret, other := credential.NewSecret(), credential.NewSecret()

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// What counts as the program's is told by stories: each step is what /proc shows, and whom a stop would end.
+// What counts as the program's is told by stories: each step is what /proc shows, and whom a stop
+// would end.
 func TestFamily(t *testing.T) {
 	const guard, own = 1, 1
 	// A process is its parent, its number and its session.
@@ -18,77 +19,77 @@ func TestFamily(t *testing.T) {
 	job := table{{guard, 10, own}, {10, 20, own}, {20, 21, 21}, {21, 22, 21}} // 20 is su, 21 its command
 	type step struct {
 		at    time.Duration
-		phase phase
+		phase programPhase
 		all   table
 		want  []int
 	}
 	for name, steps := range map[string][]step{
 		"su is killed with the program": {
-			{1 * second, running, job, []int{10, 20, 21, 22}},
-			{2 * second, running, job, []int{10, 20, 21, 22}},
-			{9 * second, ending, table{{guard, 21, 21}, {21, 22, 21}}, []int{21, 22}},
-			{99 * second, ending, table{{guard, 22, 21}}, []int{22}},
+			{1 * second, phaseRunning, job, []int{10, 20, 21, 22}},
+			{2 * second, phaseRunning, job, []int{10, 20, 21, 22}},
+			{9 * second, phaseTerminating, table{{guard, 21, 21}, {21, 22, 21}}, []int{21, 22}},
+			{99 * second, phaseTerminating, table{{guard, 22, 21}}, []int{22}},
 		},
 		"so early that nobody has seen it": {
-			{1 * second, ending, table{{guard, 22, 21}}, []int{22}},
+			{1 * second, phaseTerminating, table{{guard, 22, 21}}, []int{22}},
 		},
 		"su is told to end, and waits 2 s; then the program is": {
-			{1 * second, running, job, []int{10, 20, 21, 22}},
-			{2 * second, running, job, []int{10, 20, 21, 22}},
-			{3 * second, running, table{{guard, 10, own}, {10, 20, own}, {guard, 22, 21}}, []int{10, 20, 22}},
-			{5 * second, closing, table{{guard, 10, own}, {guard, 22, 21}}, []int{10, 22}},
-			{99 * second, ending, table{{guard, 22, 21}}, []int{22}},
+			{1 * second, phaseRunning, job, []int{10, 20, 21, 22}},
+			{2 * second, phaseRunning, job, []int{10, 20, 21, 22}},
+			{3 * second, phaseRunning, table{{guard, 10, own}, {10, 20, own}, {guard, 22, 21}}, []int{10, 20, 22}},
+			{5 * second, phaseBeforeSignal, table{{guard, 10, own}, {guard, 22, 21}}, []int{10, 22}},
+			{99 * second, phaseTerminating, table{{guard, 22, 21}}, []int{22}},
 		},
 		"its command is killed as it begins, and su is about to end": {
-			{1 * second, running, table{{guard, 10, own}, {10, 20, own}, {guard, 22, 21}}, []int{10, 20, 22}},
-			{1 * second, ending, table{{guard, 22, 21}}, []int{22}},
-			{99 * second, ending, table{{guard, 22, 21}}, []int{22}},
+			{1 * second, phaseRunning, table{{guard, 10, own}, {10, 20, own}, {guard, 22, 21}}, []int{10, 20, 22}},
+			{1 * second, phaseTerminating, table{{guard, 22, 21}}, []int{22}},
+			{99 * second, phaseTerminating, table{{guard, 22, 21}}, []int{22}},
 		},
 		"all are told as they begin": {
-			{1 * second, closing, table{{guard, 10, own}, {10, 20, own}, {guard, 22, 21}}, []int{10, 20, 22}},
-			{2 * second, ending, table{{guard, 22, 21}}, []int{22}},
+			{1 * second, phaseBeforeSignal, table{{guard, 10, own}, {10, 20, own}, {guard, 22, 21}}, []int{10, 20, 22}},
+			{2 * second, phaseTerminating, table{{guard, 22, 21}}, []int{22}},
 		},
 		"a daemon": {
-			{1 * second, running, table{{guard, 10, own}, {guard, 31, 30}}, []int{10, 31}},
-			{2 * second, closing, table{{guard, 10, own}, {guard, 31, 30}, {31, 32, 32}}, []int{10}},
-			{3 * second, ending, table{{guard, 31, 30}, {guard, 32, 32}}, nil},
+			{1 * second, phaseRunning, table{{guard, 10, own}, {guard, 31, 30}}, []int{10, 31}},
+			{2 * second, phaseBeforeSignal, table{{guard, 10, own}, {guard, 31, 30}, {31, 32, 32}}, []int{10}},
+			{3 * second, phaseTerminating, table{{guard, 31, 30}, {guard, 32, 32}}, nil},
 		},
 		"a daemon that was seen as it began": {
-			{1 * second, running, table{{guard, 10, own}, {10, 29, own}, {29, 30, 30}}, []int{10, 29, 30}},
-			{5 * second, running, table{{guard, 10, own}, {guard, 30, 30}}, []int{10, 30}},
-			{6 * second, running, table{{guard, 10, own}, {guard, 30, 30}}, []int{10}},
+			{1 * second, phaseRunning, table{{guard, 10, own}, {10, 29, own}, {29, 30, 30}}, []int{10, 29, 30}},
+			{5 * second, phaseRunning, table{{guard, 10, own}, {guard, 30, 30}}, []int{10, 30}},
+			{6 * second, phaseRunning, table{{guard, 10, own}, {guard, 30, 30}}, []int{10}},
 		},
 		"a daemon that began just before the end": {
-			{1 * second, closing, table{{guard, 10, own}, {guard, 30, 30}}, []int{10}},
-			{2 * second, ending, table{{guard, 30, 30}, {30, 31, 30}}, nil},
+			{1 * second, phaseBeforeSignal, table{{guard, 10, own}, {guard, 30, 30}}, []int{10}},
+			{2 * second, phaseTerminating, table{{guard, 30, 30}, {30, 31, 30}}, nil},
 		},
 		"a daemon whose parent looks after it for a while": {
-			{1 * second, running, table{{guard, 10, own}, {10, 29, own}, {29, 30, 30}}, []int{10, 29, 30}},
-			{3 * second, running, table{{guard, 10, own}, {10, 29, own}, {29, 30, 30}}, []int{10, 29, 30}},
-			{4 * second, running, table{{guard, 10, own}, {guard, 30, 30}, {30, 31, 30}}, []int{10, 30, 31}},
-			{4*second + settled, running, table{{guard, 10, own}, {guard, 30, 30}, {30, 31, 30}}, []int{10}},
-			{99 * second, ending, table{{guard, 30, 30}, {30, 31, 30}}, nil},
+			{1 * second, phaseRunning, table{{guard, 10, own}, {10, 29, own}, {29, 30, 30}}, []int{10, 29, 30}},
+			{3 * second, phaseRunning, table{{guard, 10, own}, {10, 29, own}, {29, 30, 30}}, []int{10, 29, 30}},
+			{4 * second, phaseRunning, table{{guard, 10, own}, {guard, 30, 30}, {30, 31, 30}}, []int{10, 30, 31}},
+			{4*second + orphanGracePeriod, phaseRunning, table{{guard, 10, own}, {guard, 30, 30}, {30, 31, 30}}, []int{10}},
+			{99 * second, phaseTerminating, table{{guard, 30, 30}, {30, 31, 30}}, nil},
 		},
 		"a daemon that the program begins as the last thing": {
-			{1 * second, over, table{{guard, 30, 30}, {guard, 23, own}}, []int{23}},
-			{2 * second, ending, table{{guard, 30, 30}, {guard, 23, own}}, []int{23}},
+			{1 * second, phaseExited, table{{guard, 30, 30}, {guard, 23, own}}, []int{23}},
+			{2 * second, phaseTerminating, table{{guard, 30, 30}, {guard, 23, own}}, []int{23}},
 		},
 		"who would get away at the end": {
-			{1 * second, running, job, []int{10, 20, 21, 22}},
-			{2 * second, ending, table{{guard, 40, 40}}, []int{40}},
+			{1 * second, phaseRunning, job, []int{10, 20, 21, 22}},
+			{2 * second, phaseTerminating, table{{guard, 40, 40}}, []int{40}},
 		},
 		"somebody in the background beside su": {
-			{1 * second, running, append(table{{guard, 23, 21}}, job...), []int{10, 20, 21, 22, 23}},
+			{1 * second, phaseRunning, append(table{{guard, 23, 21}}, job...), []int{10, 20, 21, 22, 23}},
 		},
 	} {
-		var known outside
+		var known sessionTracker
 		for i, s := range steps {
-			children := make(map[int][]entry)
+			children := make(map[int][]procEntry)
 			for _, p := range s.all {
-				children[p[0]] = append(children[p[0]], entry{process: process{pid: p[1]}, parent: p[0], session: p[2]})
+				children[p[0]] = append(children[p[0]], procEntry{process: process{pid: p[1]}, parent: p[0], session: p[2]})
 			}
 			var list []process
-			list, known = known.family(children, guard, own, s.at, s.phase)
+			list, known = known.findDescendants(children, guard, own, s.at, s.phase)
 			var got []int
 			for _, p := range list {
 				got = append(got, p.pid)
@@ -100,9 +101,11 @@ func TestFamily(t *testing.T) {
 	}
 }
 
-// However a job under su is ended, nobody says that all is over before what the job has started has ended, in its session of its own.
+// However a job under su is ended, nobody says that all is over before what the job has started has
+// ended, in its session of its own.
 func TestJobOfSuEndsWhole(t *testing.T) {
-	// The job tells the numbers of su and of itself. What it leaves works on for a while, whatever it is told, and is not alone then.
+	// The job tells the numbers of su and of itself. What it leaves works on for a while, whatever
+	// it is told, and is not alone then.
 	const job = `sh -c 'trap "" TERM; echo begun >&3; sleep 0.5; kill -0 $GUARD && echo done >&3' & echo $PPID $$ >&3; wait`
 	for name, end := range map[string]func(holder *os.Process, su, job int){
 		"asked":                         func(holder *os.Process, _, _ int) { holder.Signal(syscall.SIGTERM) },
@@ -190,7 +193,8 @@ func TestOwnFileGone(t *testing.T) {
 	}
 }
 
-// The guard's arguments have nothing of the program's, so that `pkill -f` does not take it for that.
+// The guard's arguments have nothing of the program's, so that `pkill -f` does not take it for
+// that.
 func TestGuardIsNotNamedLikeItsProgram(t *testing.T) {
 	t.Parallel()
 	_, lines := begin(t, time.Hour, second, `echo $PPID >&3; sleep 1000`)

@@ -1,0 +1,218 @@
+package chubbycmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/chubbygo/chubby"
+)
+
+// acquireUnlessSignalled waits for the lock, at most for -w. A signal ends the wait at once, and
+// gives up the place in the queue.
+func (c *invocation) acquireUnlessSignalled(
+	ctx context.Context, o *holdOptions, signals <-chan os.Signal,
+) (lockHandle, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if o.maxWaitGiven && o.maxWait > 0 {
+		ctx, cancel = context.WithTimeout(ctx, o.maxWait)
+		defer cancel()
+	}
+	type answer struct {
+		lock lockHandle
+		err  error
+	}
+	got := make(chan answer, 1)
+	go func() {
+		l, err := c.acquireInNewSession(ctx, o)
+		got <- answer{l, err}
+	}()
+	select {
+	case a := <-got:
+		if a.err == nil {
+			return a.lock, nil
+		}
+		waitExpired := o.maxWaitGiven && errors.Is(a.err, context.DeadlineExceeded) && c.lockRequested
+		if errors.Is(a.err, chubby.ErrLockHeld) || waitExpired {
+			return nil, exitError{code: o.notObtainedCode}
+		}
+		return nil, a.err
+	case s := <-signals:
+		cancel()
+		if a := <-got; a.err == nil { // the lock was granted just as the signal arrived
+			c.releaseLock(context.Background(), a.lock)
+		}
+		return nil, exitError{code: exitSignalBase + int(s.(syscall.Signal))}
+	}
+}
+
+// acquireInNewSession opens a session and requests the lock in it. If the session expires while it
+// waits, it starts again with a new session.
+func (c *invocation) acquireInNewSession(ctx context.Context, o *holdOptions) (lockHandle, error) {
+	if c.client == nil {
+		t, err := c.resolveTarget()
+		if err != nil {
+			return nil, err
+		}
+		client, err := c.dialWithin(ctx, t, c.dialTimeout(o, t))
+		if err != nil {
+			return nil, err
+		}
+		c.client = client
+	}
+	c.lockRequested = true
+	for {
+		// The session has no grace period: when its lease runs out the program is stopped anyway.
+		s, err := c.client.NewSession(ctx, chubby.SessionOptions{Name: c.sessionName(), Lease: o.lease, Grace: -1})
+		if err != nil {
+			return nil, err
+		}
+		l, err := c.requestLock(ctx, s, o)
+		if err == nil {
+			return l, nil
+		}
+		if !errors.Is(err, chubby.ErrSessionExpired) || ctx.Err() != nil {
+			return nil, err
+		}
+		fmt.Fprintf(c.stderr, "chubby: no contact with the cell for %s while waiting for %s; queueing again\n",
+			formatDuration(o.lease), escapeText(c.args[0]))
+	}
+}
+
+// dialTimeout returns how long lock and elect wait for a cell that does not answer. With -w, and
+// for elect, that is as long as they wait for the lock. A plain lock gives up after the usual
+// timeout; otherwise the runs of a cron job would pile up while the cell is down.
+func (c *invocation) dialTimeout(o *holdOptions, t cellTarget) time.Duration {
+	_, typed := c.cellFlags["timeout"]
+	switch {
+	case typed || o.noWait:
+	case o.maxWaitGiven && o.maxWait > 0:
+		return o.maxWait
+	case o.elect && !o.maxWaitGiven:
+		return noTimeLimit
+	}
+	return t.timeout
+}
+
+// requestLock makes the one call in session s that the options ask for: Lock, RLock or Campaign,
+// with or without waiting.
+func (c *invocation) requestLock(ctx context.Context, s *chubby.Session, o *holdOptions) (lockHandle, error) {
+	path := c.args[0]
+	options := []chubby.LockOption{chubby.LockDelay(o.lockDelay())}
+	if o.noWait || o.maxWaitGiven && o.maxWait == 0 {
+		if o.elect {
+			return c.tryElect(ctx, s, o, options)
+		} else if o.shared {
+			return asLockHandle(s.TryRLock(ctx, path, options...))
+		} else {
+			return asLockHandle(s.TryLock(ctx, path, options...))
+		}
+	}
+	told := make(chan struct{})
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		defer close(told)
+		c.reportWaitProgress(ctx, path)
+	}()
+	defer func() {
+		cancel()
+		<-told
+	}()
+	switch {
+	case o.elect:
+		return asLockHandle(s.Campaign(ctx, path, []byte(o.leaderValue), options...))
+	case o.shared:
+		return asLockHandle(s.RLock(ctx, path, options...))
+	}
+	return asLockHandle(s.Lock(ctx, path, options...))
+}
+
+// tryElect is a campaign that does not wait. The cell has no such call, so tryElect checks that the
+// lock is free, and gives up the campaign if it has not won after a second.
+func (c *invocation) tryElect(
+	ctx context.Context, s *chubby.Session, o *holdOptions, options []chubby.LockOption,
+) (lockHandle, error) {
+	i, err := c.client.LockInfo(ctx, c.args[0])
+	if err != nil {
+		return nil, err
+	}
+	if len(i.Holders) > 0 || i.Waiters > 0 || i.Delayed {
+		return nil, chubby.ErrLockHeld
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	l, err := s.Campaign(ctx, c.args[0], []byte(o.leaderValue), options...)
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = chubby.ErrLockHeld
+	}
+	return asLockHandle(l, err)
+}
+
+// asLockHandle converts the result of a lock call to the interface, which is nil after an error.
+func asLockHandle[T lockHandle](l T, err error) (lockHandle, error) {
+	if err != nil {
+		return nil, err
+	}
+	return l, nil
+}
+
+// sessionName returns the name that lists of lock holders show: "program@host/pid".
+func (c *invocation) sessionName() string {
+	host, err := os.Hostname()
+	if err != nil {
+		host = "localhost"
+	}
+	name := c.programName() + "@" + escapeText(host) + "/" + strconv.Itoa(os.Getpid())
+	return name[max(0, len(name)-255):]
+}
+
+const (
+	firstWaitReportDelay = 500 * time.Millisecond
+	waitReportInterval   = 10 * time.Second
+)
+
+// reportWaitProgress prints who holds the awaited lock, and prints it again when that changes.
+func (c *invocation) reportWaitProgress(ctx context.Context, path string) {
+	last := ""
+	for wait := firstWaitReportDelay; ; wait = waitReportInterval {
+		t := time.NewTimer(wait)
+		select {
+		case <-ctx.Done():
+			t.Stop()
+			return
+		case <-t.C:
+		}
+		i, err := c.client.LockInfo(ctx, path)
+		if ctx.Err() != nil {
+			return
+		}
+		var text, detail string
+		switch {
+		case err != nil:
+			text = "the cell does not answer"
+		case len(i.Holders) > 0:
+			h := i.Holders[0]
+			text = "held by " + formatHolder(h)
+			if n := len(i.Holders); n > 1 {
+				text += fmt.Sprintf(" and %d more", n-1)
+			}
+			if held := formatHoldTime(h); held != "unknown" {
+				detail = " for " + held
+			}
+			detail += fmt.Sprintf(", %d ahead in the queue", i.Ahead)
+		case i.Delayed:
+			text = "its last holder was lost, and has a moment to end"
+		default:
+			continue
+		}
+		if text != last {
+			last = text
+			fmt.Fprintf(c.stderr, "chubby: waiting for %s: %s%s\n", escapeText(path), text, detail)
+		}
+	}
+}

@@ -1,0 +1,48 @@
+//go:build unix && !linux
+
+package supervisor
+
+import (
+	"os/exec"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// bootTime reads the wall clock, which all processes share. If the clock is set back, a program
+// whose holder has stalled runs longer.
+func bootTime() time.Duration { return time.Duration(time.Now().UnixNano()) }
+
+// useRunningExecutable does nothing on this system. The guard is started by its file name, so a
+// waiting holder fails if an upgrade removes that file.
+func useRunningExecutable(*exec.Cmd) {}
+
+func setProcessName() {}
+
+func becomeSubreaper() {}
+
+func killWithParent(*syscall.SysProcAttr) {}
+
+// sessionTracker is empty, because only on Linux does the guard find descendants in other sessions.
+type sessionTracker struct{}
+
+// isGroupAlive reports whether any process is left in the program's own process group.
+func (g *guard) isGroupAlive() bool {
+	return g.processGroup != 0 && unix.Kill(-g.processGroup, 0) == nil
+}
+
+// listDescendants returns the program, or after its exit one entry for the rest of its process
+// group.
+func (g *guard) listDescendants() []process {
+	if g.programExited && !g.isGroupAlive() {
+		return nil
+	}
+	if g.programExited {
+		return []process{{pid: -g.processGroup, name: "its group"}}
+	}
+	return []process{{pid: g.pid, group: g.processGroup, name: g.programName}}
+}
+
+// killMarked does nothing, because only on Linux is the environment of other processes read.
+func killMarked(string) {}

@@ -1,0 +1,252 @@
+package chubbycmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/chubbygo/chubby"
+)
+
+// invocation is one run of a subcommand: its arguments, its streams and the resources it opens.
+type invocation struct {
+	stdin          io.Reader
+	stdout, stderr io.Writer
+
+	command     *command
+	args        []string // the arguments that are not flags
+	program     []string // the program and arguments after "--"; nil if there was no "--"
+	json        bool
+	cellFlags   map[string]string // values of the given flags that select the cell, by flag name
+	selfCommand []string          // the words that start this program again; nil if they are unknown
+
+	// cellNameGuessed means that no setting names the cell, and the cell that answered does not
+	// have the default name.
+	cellNameGuessed bool
+
+	// These functions read their files only once, because a file may be a pipe. runCommand sets
+	// both before any goroutine starts.
+	loadSettingsFile func() (settingsFile, error)
+	loadCredentials  func() (chubby.DialOptions, error)
+
+	client        *chubby.Client   // lock and elect keep their client for later attempts
+	signals       <-chan os.Signal // signals to this process; nil except in lock and elect
+	lockRequested bool             // the cell was reached, and was asked for the lock
+	cleanups      []func()         // called in reverse order when the command has returned
+}
+
+// parseArgs finds the subcommand, sets its flags and checks the number of its arguments.
+func (c *invocation) parseArgs(args []string) error {
+	c.cellFlags = make(map[string]string)
+	// Flags that select the cell may come before the subcommand, as they do in a shell alias.
+	front := newFlagSet()
+	c.defineCommonFlags(front, &command{})
+	var name string
+	for i := 0; i < len(args); i++ {
+		if !isFlag(args[i]) {
+			name, args = args[i], append(args[:i:i], args[i+1:]...)
+			break
+		}
+		fl := front.Lookup(strings.TrimLeft(args[i], "-"))
+		if fl != nil && fl.Name != "json" && fl.Name != "insecure" {
+			i++ // skip the flag's value
+		}
+	}
+	if name == "" {
+		if _, _, err := c.parseFlags(front, args); !errors.Is(err, flag.ErrHelp) {
+			_ = writeCommandList(c.stderr) // a failed write to stderr cannot be reported
+			return exitError{code: exitUsage}
+		}
+		name, args = "help", nil
+	}
+	c.command = findCommand(name)
+	if c.command == nil {
+		return unknownCommandError(name)
+	}
+	rest, after, err := c.parseFlags(c.command.flagSet(c), args)
+	if errors.Is(err, flag.ErrHelp) {
+		c.command, c.args = findCommand("help"), []string{name}
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if c.command.runsProgram {
+		c.program = after
+	} else {
+		rest = append(rest, after...)
+	}
+	c.args = rest
+	switch k := c.command; {
+	case len(rest) < k.minArgs:
+		return usageErrorf("an argument is missing; type: chubby %s", strings.TrimSpace(k.name+" "+k.argsUsage))
+	case k.maxArgs >= 0 && len(rest) > k.maxArgs && k.runsProgram && after == nil:
+		corrected := append(append(rest[:k.maxArgs:k.maxArgs], "--"), rest[k.maxArgs:]...)
+		return usageErrorf("put -- before the program: chubby %s %s", k.name, shellQuote(corrected))
+	case k.maxArgs >= 0 && len(rest) > k.maxArgs:
+		return usageErrorf("%q is one argument too many; type: chubby %s",
+			rest[k.maxArgs], strings.TrimSpace(k.name+" "+k.argsUsage))
+	}
+	return nil
+}
+
+// flagSet returns all flags of a command. c may be nil if only their names and help are needed.
+func (k *command) flagSet(c *invocation) *flag.FlagSet {
+	f := newFlagSet()
+	if k.defineFlags != nil {
+		k.defineFlags(f)
+	}
+	if c == nil {
+		c = &invocation{cellFlags: make(map[string]string)}
+	}
+	c.defineCommonFlags(f, k)
+	return f
+}
+
+// defineCommonFlags defines --json, and the flags that select the cell if command k contacts one.
+func (c *invocation) defineCommonFlags(f *flag.FlagSet, k *command) {
+	f.BoolVar(&c.json, "json", false, "answer in JSON, one object or one a line")
+	if k.noCellFlags {
+		return
+	}
+	for _, s := range cellSettings {
+		set := func(value string) error {
+			c.cellFlags[s.name] = value
+			return s.check(value)
+		}
+		if s.name == "insecure" {
+			f.BoolFunc(s.name, s.help, set)
+		} else {
+			f.Func(s.name, s.help, set)
+		}
+	}
+}
+
+// readStdinValue reads the VALUE of "chubby set" from stdin. A closed stdin, as in a daemon, is an
+// error and not an empty value.
+func (c *invocation) readStdinValue() ([]byte, error) {
+	if wasClosedAtStart(c.stdin) {
+		return nil, usageErrorf("the standard input is closed, so there is nothing to write; " +
+			"to write an empty file, give \"\" as VALUE")
+	}
+	t, _ := c.resolveTarget()
+	settingsFiles := []string{t.configFile, t.secretFile, t.cert, t.key, t.ca}
+	if t.configFile == "-" || slices.ContainsFunc(settingsFiles, namesStdin) {
+		return nil, usageErrorf("the standard input cannot have both the settings and VALUE; " +
+			"put one of them into a file")
+	}
+	data, err := io.ReadAll(io.LimitReader(c.stdin, maxStdinBytes))
+	if err != nil {
+		return nil, usageErrorf("the standard input: %v", err)
+	}
+	return data, nil
+}
+
+// namesStdin reports whether the file name stands for the standard input.
+func namesStdin(name string) bool {
+	return name == "/dev/stdin" || name == "/dev/fd/0" || name == "/proc/self/fd/0"
+}
+
+// runCommand checks the settings, runs the parsed subcommand, and then calls the cleanups.
+func (c *invocation) runCommand(ctx context.Context) error {
+	defer func() {
+		for i := len(c.cleanups) - 1; i >= 0; i-- {
+			c.cleanups[i]()
+		}
+	}()
+	c.loadSettingsFile = sync.OnceValues(c.readSettingsFile)
+	c.loadCredentials = sync.OnceValues(c.readCredentials)
+	if !c.command.noCellFlags {
+		if err := c.checkMisspelledVariables(); err != nil {
+			return err
+		}
+		c.warnAboutSettings()
+		// Read the credentials before the timeout starts, because a pipe may be slow. dial reports
+		// errors.
+		_, _ = c.loadCredentials()
+	}
+	if !c.command.noCellFlags && !c.command.managesTimeout {
+		var cancel func()
+		ctx, cancel = c.withTimeout(ctx)
+		defer cancel()
+	}
+	return c.command.run(ctx, c)
+}
+
+// warn prints a warning to stderr, such as that a setting is ignored. The command continues.
+func (c *invocation) warn(format string, args ...any) { c.printError(fmt.Errorf(format, args...)) }
+
+// withTimeout returns a context that ends after --timeout.
+func (c *invocation) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	t, err := c.resolveTarget()
+	if err != nil {
+		return context.WithCancel(ctx) // dial reports the error in the settings
+	}
+	return context.WithTimeout(ctx, t.timeout)
+}
+
+// dial connects to the cell that the flags, the environment or a settings file name. The Client is
+// closed when the command returns.
+func (c *invocation) dial(ctx context.Context) (*chubby.Client, error) {
+	t, err := c.resolveTarget()
+	if err != nil {
+		return nil, err
+	}
+	return c.dialWithin(ctx, t, t.timeout)
+}
+
+// noTimeLimit is the dial timeout of a command that waits for the cell indefinitely.
+const noTimeLimit time.Duration = math.MaxInt64
+
+// dialWithin is dial with a time limit that may be longer than the target's own timeout.
+func (c *invocation) dialWithin(ctx context.Context, t cellTarget, limit time.Duration) (*chubby.Client, error) {
+	o, err := c.dialOptions(t)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	// A notice explains a slow dial. A person at a terminal gets it early. A log gets it only at
+	// the usual timeout, when other commands would give up.
+	after, rest := t.timeout, "waiting"
+	if isTerminal(c.stderr) {
+		after = slowNoticeDelay
+	}
+	if limit < noTimeLimit {
+		rest += " " + formatDuration(limit)
+	}
+	if after < limit {
+		notice := time.AfterFunc(after, func() {
+			fmt.Fprintf(c.stderr, "chubby: no answer yet from %s (%s); %s\n",
+				escapeText(strings.Join(t.addrs, ", ")), cmp.Or(t.sources["addrs"], "default"), rest)
+		})
+		defer notice.Stop()
+	}
+	client, err := chubby.Dial(ctx, o)
+	if err != nil {
+		return nil, &unreachableError{err, t}
+	}
+	c.cleanups = append(c.cleanups, func() { client.Close() })
+	return client, nil
+}
+
+// slowNoticeDelay is how long a command waits for the cell before it tells the user about the wait.
+const slowNoticeDelay = 1500 * time.Millisecond
+
+// unreachableError is a failure to connect to the cell, with the settings that were used.
+type unreachableError struct {
+	err    error
+	target cellTarget
+}
+
+func (e *unreachableError) Error() string { return e.err.Error() }
+func (e *unreachableError) Unwrap() error { return e.err }

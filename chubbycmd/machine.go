@@ -1,0 +1,145 @@
+package chubbycmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"runtime"
+	"runtime/debug"
+	"strings"
+
+	"github.com/chubbygo/chubby/internal/config/credential"
+)
+
+func configCommand() *command {
+	return &command{
+		group:     groupMachine,
+		name:      "config",
+		argsUsage: "",
+		summary:   "show which cell is meant, and what says so",
+		details: `Settings are, in this order, flags, variables, and a JSON file: --config or CHUBBY_CONFIG, else ~/.config/chubby.json, else
+/etc/chubby.json. It has the flags' names with _ for -:
+  {"addrs": ["web-0:8900", "web-1:8900"], "cell": "orders", "secret_file": "chubby.secret"}
+ChubbyGo's client_config.json is understood. Two machines with the same fingerprint have the same secret.`,
+		examples: []string{"config", "config --json"},
+		run: func(ctx context.Context, c *invocation) error {
+			t, err := c.resolveTarget()
+			if err != nil {
+				return err
+			}
+			type value struct {
+				Value  string `json:"value"`
+				Source string `json:"source"`
+			}
+			values := map[string]value{}
+			var order []string
+			add := func(name, v, from string) {
+				values[name] = value{v, cmp.Or(from, "default")}
+				order = append(order, name)
+			}
+			add("addrs", strings.Join(t.addrs, ","), t.sources["addrs"])
+			add("cell", cmp.Or(t.cell, "local"), t.sources["cell"])
+			proof, secretErr := c.loadCredentials()
+			if t.secretFile != "" {
+				add("secret-file", t.secretFile, t.sources["secret-file"])
+				if secretErr == nil {
+					add("fingerprint", credential.Fingerprint(proof.Secret), t.secretFile)
+				}
+			}
+			if t.cert != "" {
+				add("cert", t.cert, t.sources["cert"])
+				add("key", t.key, t.sources["key"])
+				add("ca", t.ca, t.sources["ca"])
+			}
+			if t.insecure {
+				add("insecure", "true", t.sources["insecure"])
+			}
+			add("timeout", formatDuration(t.timeout), t.sources["timeout"])
+			if t.configFile != "" {
+				add("config", t.configFile, t.sources["config"])
+			}
+			err = c.printResult(values, func(w io.Writer) {
+				for _, name := range order {
+					fmt.Fprintf(w, "%s\t%s\t%s\n",
+						name, escapeText(values[name].Value), escapeText(values[name].Source))
+				}
+			})
+			if secretErr != nil {
+				return secretErr
+			}
+			return err
+		},
+	}
+}
+
+func secretCommand() *command {
+	return &command{
+		group:       groupMachine,
+		name:        "secret",
+		argsUsage:   "",
+		summary:     "make a secret for a cell",
+		noCellFlags: true,
+		details: `Whoever has it is trusted as a member. All nodes and clients of the cell need the same file: --secret-file, CHUBBY_SECRET_FILE.
+No flag takes the secret itself, because ps shows flags to everybody.`,
+		examples: []string{"secret > chubby.secret"},
+		run: func(ctx context.Context, c *invocation) error {
+			secret := credential.NewSecret()
+			if c.json {
+				return writeJSON(c.stdout, map[string]string{
+					"secret":      secret,
+					"fingerprint": credential.Fingerprint([]byte(secret)),
+				})
+			}
+			if isTerminal(c.stdout) {
+				// Only a terminal gets a line end, so programs that read a whole file get the same
+				// secret.
+				secret += "\n"
+			}
+			_, err := io.WriteString(c.stdout, secret)
+			return wrapOutputError(err)
+		},
+	}
+}
+
+func versionCommand() *command {
+	return &command{
+		group:       groupMachine,
+		name:        "version",
+		argsUsage:   "",
+		summary:     "print the release of this program",
+		noCellFlags: true,
+		examples:    []string{"version"},
+		run: func(ctx context.Context, c *invocation) error {
+			v := struct {
+				Release  string `json:"release"`
+				Go       string `json:"go"`
+				Platform string `json:"platform"`
+			}{moduleVersion(), runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH}
+			return c.printResult(v, func(w io.Writer) {
+				fmt.Fprintf(w, "chubby %s, %s, %s\n", v.Release, v.Go, v.Platform)
+			})
+		},
+	}
+}
+
+const modulePath = "github.com/chubbygo/chubby"
+
+// moduleVersion returns the version of the chubby module in this program, which may be a service
+// that embeds the command.
+func moduleVersion() string {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return "of an unknown release"
+	}
+	m := &info.Main
+	for _, d := range info.Deps {
+		if d.Path == modulePath {
+			m = d
+		}
+	}
+	if m.Path != modulePath || m.Version == "" || m.Version == "(devel)" {
+		return "(devel)"
+	}
+	return m.Version
+}
