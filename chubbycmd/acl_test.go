@@ -8,8 +8,7 @@ import (
 // What a person does with access control lists, from the first one on. Nothing of it takes the last
 // right to change them away.
 func TestACL(t *testing.T) {
-	bare(t)
-	t.Setenv("CHUBBY_ADDRS", cell(t))
+	useCell(t)
 	for _, c := range []struct {
 		args string
 		code int

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -44,12 +43,7 @@ func newWard(t *testing.T, ids ...string) *ward {
 	}
 	var peers, addrs []string
 	for _, id := range ids {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer l.Close() // when all have one
-		w.addrs[id] = l.Addr().String()
+		w.addrs[id] = freeAddr(t)
 		peers, addrs = append(peers, id+"="+w.addrs[id]), append(addrs, w.addrs[id])
 	}
 	w.env = append(w.env, "HOME="+w.dir, "PATH="+filepath.Join(w.dir, "bin")+string(os.PathListSeparator)+os.Getenv("PATH"),

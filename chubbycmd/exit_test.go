@@ -41,20 +41,28 @@ func TestCuresOfWrongSettings(t *testing.T) {
 	} {
 		// Who hangs up may only be starting, so the command tries for as long as it may.
 		var errs string
-		for end := time.Now().Add(time.Minute); !strings.Contains(errs, c.says); {
+		for timeout := 100 * time.Millisecond; !strings.Contains(errs, c.says); timeout *= 2 {
 			var code int
-			if code, _, errs = typed(t, "", strings.Fields("ls / --timeout 100ms "+c.args)...); code == exitDone || time.Now().After(end) {
+			code, _, errs = typed(t, "", strings.Fields("ls / --timeout "+timeout.String()+" "+c.args)...)
+			if code == exitDone || timeout > 30*time.Second {
 				t.Fatalf("ls %s: %d, want %q\n%s", c.args, code, c.says, errs)
 			}
 		}
 		if c.cure == "" {
 			continue
 		}
-		if code, _, errs := typed(t, "", strings.Fields("ls / "+c.args+" "+c.cure)...); code != exitDone {
+		if code, _, errs := typed(t, "", strings.Fields("ls / --timeout 1m "+c.args+" "+c.cure)...); code != exitDone {
 			t.Errorf("ls %s: after what the error says: %d\n%s", c.args, code, errs)
 		}
 	}
-	if _, out, _ := typed(t, "", "doctor", "--addrs", named); !strings.Contains(out, "export CHUBBY_CELL=orders") {
-		t.Errorf("the doctor does not tell how the cell is called:\n%s", out)
+	// On a busy machine the node may miss the doctor's fixed time limit.
+	for end := time.Now().Add(time.Minute); ; {
+		_, out, _ := typed(t, "", "doctor", "--addrs", named)
+		if strings.Contains(out, "export CHUBBY_CELL=orders") {
+			break
+		}
+		if time.Now().After(end) {
+			t.Fatalf("the doctor does not tell how the cell is called:\n%s", out)
+		}
 	}
 }

@@ -25,8 +25,7 @@ func cell(t *testing.T) string {
 
 // A script's day: each call with its code, and what it prints.
 func TestFiles(t *testing.T) {
-	bare(t)
-	t.Setenv("CHUBBY_ADDRS", cell(t))
+	useCell(t)
 	const anything = "*"
 	for _, c := range []struct {
 		args, stdin string
@@ -129,8 +128,7 @@ func (fullDisk) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 // An answer that cannot be written is none: not the "no" that makes a script go the other way, and
 // not "done".
 func TestAnswerCannotBeWritten(t *testing.T) {
-	bare(t)
-	t.Setenv("CHUBBY_ADDRS", cell(t))
+	useCell(t)
 	for _, args := range []string{
 		"set /a x --if-absent --json", "get /a", "get /a --json", "ls", "ls -l", "stat /a", "locks", "members", "status", "doctor",
 		"config", "secret", "version", "help", "help set", "completion bash",

@@ -32,8 +32,7 @@ func TestEmptyFlagIsRefused(t *testing.T) {
 
 // A script that has lost its variable changes nothing.
 func TestEmptyConditionChangesNothing(t *testing.T) {
-	bare(t)
-	t.Setenv("CHUBBY_ADDRS", cell(t))
+	useCell(t)
 	if code, _, errs := typed(t, "", "set", "/a", "of the holder"); code != exitDone {
 		t.Fatal(errs)
 	}

@@ -10,7 +10,6 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"os/signal"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -22,32 +21,6 @@ import (
 )
 
 var rounds = flag.Int("rounds", 1, "how often TestNoOverlap does each of five things to a holder")
-
-// This program is also the command, and what the command runs.
-func TestMain(m *testing.M) {
-	switch {
-	case filepath.Base(os.Args[0]) == "chubby":
-		os.Exit(Main(os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
-	case len(os.Args) > 1 && os.Args[1] == "chubby":
-		os.Exit(Main(os.Args[2:], os.Stdin, os.Stdout, os.Stderr))
-	case len(os.Args) > 1 && os.Args[1] == "heartbeat":
-		heartbeat()
-	}
-	os.Exit(m.Run())
-}
-
-// heartbeat writes to file 3 who it is, for as long as it can: it does not end when told.
-func heartbeat() {
-	signal.Ignore(syscall.SIGTERM)
-	out := os.NewFile(3, "out")
-	line := []byte(fmt.Sprintln(os.Getenv("CHUBBY_GENERATION"), os.Getpid(), os.Getppid()))
-	for {
-		if _, err := out.Write(line); err != nil {
-			os.Exit(1)
-		}
-		time.Sleep(time.Millisecond)
-	}
-}
 
 // Two holders take turns at writing to one pipe. Whatever happens to the one whose turn it is, it
 // has written its last line before the other writes its first.

@@ -22,7 +22,8 @@ func runScript(t *testing.T, lines []scriptLine) {
 	}
 }
 
-// useCell lets all commands ask a new cell of one, with a timeout that is long enough for a busy machine.
+// useCell lets all commands ask a new cell of one, with a timeout that is long enough for a busy
+// machine.
 func useCell(t *testing.T) (addr string) {
 	t.Helper()
 	bare(t)

@@ -81,7 +81,6 @@ func TestComplaintsAreFew(t *testing.T) {
 // A node that cannot run says what to do about it on its own machine. The rest of the cell may be
 // well.
 func TestServeNamesCures(t *testing.T) {
-	noSettings(t)
 	for _, tt := range []struct {
 		err        error
 		args, want string
@@ -140,7 +139,6 @@ func TestServeTellsWhetherAStartHelps(t *testing.T) {
 
 // A node does not put its files among those of others, and finds its own again.
 func TestServeAmongOthersFiles(t *testing.T) {
-	noSettings(t)
 	dir := t.TempDir()
 	secret := write(t, filepath.Join(dir, "secret"), credential.NewSecret())
 	write(t, filepath.Join(dir, ".profile"), "")
@@ -164,7 +162,6 @@ func TestServeAmongOthersFiles(t *testing.T) {
 // Replicas without a list of names need a name that leads to them, and an address that others can
 // reach.
 func TestServeExpects(t *testing.T) {
-	noSettings(t)
 	for _, tt := range []struct{ args, want string }{
 		{"serve --expect 3", "Join is empty"},
 		{"serve --expect 0 --join orders:8900", "use a whole number from 1 on"},

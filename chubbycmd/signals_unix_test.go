@@ -15,9 +15,8 @@ import (
 
 // Whoever ends a program under chubby, it is told once: to many the second time means "at once".
 func TestProgramIsToldOnce(t *testing.T) {
-	bare(t)
 	addr := cell(t)
-	if code, _, errs := typed(t, "", "set", "/watch", "x", "--addrs", addr); code != exitDone {
+	if code, _, errs := typed(t, "", "set", "/watch", "x", "--addrs", addr, "--timeout", "1m"); code != exitDone {
 		t.Fatal(errs)
 	}
 	// It goes on for a moment after it was told.
@@ -38,7 +37,7 @@ func TestProgramIsToldOnce(t *testing.T) {
 				if command != "watch" {
 					path = "/" + how + command
 				}
-				cmd := exec.Command(os.Args[0], "chubby", command, path, "--addrs", addr, "--", "sh", "-c", program)
+				cmd := exec.Command(os.Args[0], "chubby", command, path, "--addrs", addr, "--timeout", "1m", "--", "sh", "-c", program)
 				cmd.ExtraFiles, cmd.Stderr = []*os.File{w}, os.Stderr
 				err = cmd.Start()
 				w.Close()

@@ -18,8 +18,7 @@ import (
 // A backup takes the place of a file and of nothing else: into a pipe it is written, and a link
 // still leads where it led.
 func TestBackupLeavesWhatIsNoFile(t *testing.T) {
-	bare(t)
-	t.Setenv("CHUBBY_ADDRS", cell(t))
+	useCell(t)
 	t.Chdir(t.TempDir())
 	if err := syscall.Mkfifo("pipe", 0o600); err != nil {
 		t.Fatal(err)
@@ -77,8 +76,7 @@ func TestBackupLeavesWhatIsNoFile(t *testing.T) {
 // A closed input is no empty file, and nobody gets a backup that goes to a closed output. An input
 // that somebody has made empty is.
 func TestClosedStreams(t *testing.T) {
-	bare(t)
-	t.Setenv("CHUBBY_ADDRS", cell(t))
+	useCell(t)
 	for _, c := range []struct {
 		line string
 		code int

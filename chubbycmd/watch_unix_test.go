@@ -18,8 +18,7 @@ import (
 // Who ends a watch ends the program that it runs, and what that has started; they may leave things
 // in order.
 func TestWatchEndsProgram(t *testing.T) {
-	bare(t)
-	t.Setenv("CHUBBY_ADDRS", cell(t))
+	useCell(t)
 	if code, _, errs := typed(t, "", "set", "/a", "b"); code != 0 {
 		t.Fatal(errs)
 	}
@@ -44,7 +43,7 @@ func TestWatchEndsProgram(t *testing.T) {
 		t.Errorf("code %d", got)
 	}
 	// It ends when nobody has it open, the program's child included.
-	if err := said.SetReadDeadline(time.Now().Add(10 * time.Second)); err != nil {
+	if err := said.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
 	}
 	if rest, err := io.ReadAll(said); string(rest) != "cleaned\n" || err != nil {
@@ -75,7 +74,7 @@ func TestWatchTellsWhatWent(t *testing.T) {
 		defer close(over)
 		defer to.Close()
 		c := &invocation{stdin: strings.NewReader(""), stdout: to, stderr: io.Discard}
-		c.parseAndRun(ctx, []string{"watch", "-r", "/b", "--addrs", addr})
+		c.parseAndRun(ctx, []string{"watch", "-r", "/b", "--addrs", addr, "--timeout", "1m"})
 	}()
 	defer func() {
 		stop()

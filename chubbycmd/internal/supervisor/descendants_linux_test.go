@@ -104,6 +104,7 @@ func TestFamily(t *testing.T) {
 // However a job under su is ended, nobody says that all is over before what the job has started has
 // ended, in its session of its own.
 func TestJobOfSuEndsWhole(t *testing.T) {
+	t.Parallel()
 	// The job tells the numbers of su and of itself. What it leaves works on for a while, whatever
 	// it is told, and is not alone then.
 	const job = `sh -c 'trap "" TERM; echo begun >&3; sleep 0.5; kill -0 $GUARD && echo done >&3' & echo $PPID $$ >&3; wait`
@@ -117,7 +118,7 @@ func TestJobOfSuEndsWhole(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			holder, lines := begin(t, time.Hour, 20*second, `export GUARD=$PPID; `+underSu(job))
+			holder, lines := begin(t, 20*second, `export GUARD=$PPID; `+underSu(job))
 			var su, job int
 			for begun := false; !begun || job == 0; {
 				line, err := lines.ReadString('\n')
@@ -147,7 +148,7 @@ func underSu(script string) string {
 // Who does not end when told is killed in a session of its own, too.
 func TestStubbornJobOfSu(t *testing.T) {
 	t.Parallel()
-	holder, lines := begin(t, time.Hour, second/10, underSu(`trap '' TERM; `+child+` wait; sleep 1000`))
+	holder, lines := begin(t, second/10, underSu(`trap '' TERM; `+child+` wait; sleep 1000`))
 	want(t, lines, "begun")
 	holder.Process.Kill()
 	wantEnd(t, lines)
@@ -155,10 +156,11 @@ func TestStubbornJobOfSu(t *testing.T) {
 
 // A daemon stays and nobody waits for it, whether the program ends by itself or is told to.
 func TestDaemonStays(t *testing.T) {
+	t.Parallel()
 	for then, code := range map[string]int{`exit 5`: 5, `exec sleep 1000`: 128 + 15} {
 		t.Run(then, func(t *testing.T) {
 			t.Parallel()
-			holder, lines := begin(t, time.Hour, 20*second, fmt.Sprintf(`'%s' leave sh -c 'echo $$ >&3; exec sleep 1000'; echo left >&3; %s`, os.Args[0], then))
+			holder, lines := begin(t, 20*second, fmt.Sprintf(`'%s' leave sh -c 'echo $$ >&3; exec sleep 1000'; echo left >&3; %s`, os.Args[0], then))
 			var pid int
 			for left := false; !left || pid == 0; {
 				line, err := lines.ReadString('\n')
@@ -197,7 +199,7 @@ func TestOwnFileGone(t *testing.T) {
 // that.
 func TestGuardIsNotNamedLikeItsProgram(t *testing.T) {
 	t.Parallel()
-	_, lines := begin(t, time.Hour, second, `echo $PPID >&3; sleep 1000`)
+	_, lines := begin(t, second, `echo $PPID >&3; sleep 1000`)
 	line, err := lines.ReadString('\n')
 	if err != nil {
 		t.Fatal(err)

@@ -4,6 +4,7 @@ package supervisor
 
 import (
 	"bufio"
+	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -28,33 +29,42 @@ func TestMain(m *testing.M) {
 	case len(os.Args) > 1 && os.Args[1] == "leave":
 		os.Exit(leave(os.Args[2:]))
 	}
+	// The parallel tests mostly wait for other processes. The flag -parallel overrides this.
+	if err := flag.Set("test.parallel", "4"); err != nil {
+		panic(err)
+	}
 	os.Exit(m.Run())
 }
 
-// hold is a holder that lets its program run for as long as it runs itself. It does not keep the
+// stallSignal makes a holder stop itself shortly before its lease runs out. Until then its lease
+// can be so long that no busy machine lets it run out early.
+const stallSignal = syscall.SIGUSR2
+
+// hold is a holder that lets its program run for an hour. It does not keep the
 // pipe that is file 3.
 func hold(args []string) int {
-	lease, _ := time.ParseDuration(args[0])
-	killAfter, _ := time.ParseDuration(args[1])
-	l, err := Start(Options{Guard: []string{os.Args[0], "guard"}, Program: args[2:], Env: os.Environ(), Stdout: os.Stdout, Stderr: os.Stderr, KillAfter: killAfter}, lease)
+	killAfter, _ := time.ParseDuration(args[0])
+	told, stall := make(chan os.Signal, 1), make(chan os.Signal, 1)
+	signal.Notify(told, syscall.SIGTERM) // before Start: a test may signal as soon as the program runs
+	signal.Notify(stall, stallSignal)
+	l, err := Start(Options{Guard: []string{os.Args[0], "guard"}, Program: args[1:], Env: os.Environ(), Stdout: os.Stdout, Stderr: os.Stderr, KillAfter: killAfter}, time.Hour)
 	if err != nil {
 		return 99
 	}
 	syscall.Close(3)
-	told := make(chan os.Signal, 1)
-	signal.Notify(told, syscall.SIGTERM)
 	for {
 		select {
 		case <-told:
 			l.Signal(syscall.SIGTERM)
+		case <-stall:
+			l.Allow(second / 2)
+			syscall.Kill(os.Getpid(), syscall.SIGSTOP)
 		case <-l.Done():
 			code, err := l.Wait()
 			if err != nil {
 				return 98
 			}
 			return code
-		case <-time.After(lease / 10):
-			l.Allow(lease)
 		}
 	}
 }
@@ -94,13 +104,13 @@ func inSession(args []string) (*exec.Cmd, error) {
 
 // begin starts a holder of a shell script. What the script writes to file 3 comes out of lines,
 // which ends when nobody is left of all that it started.
-func begin(t *testing.T, lease, killAfter time.Duration, script string) (holder *exec.Cmd, lines *bufio.Reader) {
+func begin(t *testing.T, killAfter time.Duration, script string) (holder *exec.Cmd, lines *bufio.Reader) {
 	t.Helper()
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	holder = exec.Command(os.Args[0], "hold", lease.String(), killAfter.String(), "/bin/sh", "-c", script)
+	holder = exec.Command(os.Args[0], "hold", killAfter.String(), "/bin/sh", "-c", script)
 	holder.ExtraFiles = []*os.File{w}
 	holder.Stderr = os.Stderr
 	if err := holder.Start(); err != nil {
@@ -112,7 +122,7 @@ func begin(t *testing.T, lease, killAfter time.Duration, script string) (holder 
 		holder.Process.Kill()
 		holder.Wait()
 	})
-	if err := r.SetReadDeadline(time.Now().Add(30 * time.Second)); err != nil {
+	if err := r.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
 	}
 	return holder, bufio.NewReader(r)
@@ -133,10 +143,6 @@ func wantEnd(t *testing.T, lines *bufio.Reader) {
 }
 
 const second = time.Second
-
-// short is a lease that runs out while a test waits for that. A holder that gets no processor for
-// as long loses its program too, and on a busy machine that can happen before the test has begun.
-const short = 3 * second
 
 // child is in a script what it starts, and says that it runs: a signal that comes between fork and
 // exec can be lost.
@@ -170,11 +176,12 @@ func TestOrdersDoNotWait(t *testing.T) {
 // Whatever happens to its holder, a program is told to end, and nobody is left of what it has
 // started.
 func TestHolderGone(t *testing.T) {
+	t.Parallel()
 	// Who is killed leaves a pipe that ends. Who is stopped does not, but its time runs out.
-	for s, lease := range map[syscall.Signal]time.Duration{syscall.SIGKILL: time.Hour, syscall.SIGSTOP: short} {
-		t.Run(s.String(), func(t *testing.T) {
+	for name, s := range map[string]syscall.Signal{"killed": syscall.SIGKILL, "stopped": stallSignal} {
+		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			holder, lines := begin(t, lease, 20*second, `trap 'echo asked >&3; exit' TERM; `+child+` wait`)
+			holder, lines := begin(t, 20*second, `trap 'echo asked >&3; exit' TERM; `+child+` wait`)
 			want(t, lines, "begun")
 			holder.Process.Signal(s)
 			want(t, lines, "asked")
@@ -186,7 +193,7 @@ func TestHolderGone(t *testing.T) {
 // Who does not end when told is killed, with all that it has started.
 func TestStubborn(t *testing.T) {
 	t.Parallel()
-	holder, lines := begin(t, time.Hour, second/10, `trap '' TERM; `+child+` wait; sleep 1000`)
+	holder, lines := begin(t, second/10, `trap '' TERM; `+child+` wait; sleep 1000`)
 	want(t, lines, "begun")
 	holder.Process.Kill()
 	wantEnd(t, lines)
@@ -195,7 +202,7 @@ func TestStubborn(t *testing.T) {
 // A program that is stopped itself ends as well.
 func TestStopped(t *testing.T) {
 	t.Parallel()
-	holder, lines := begin(t, short, second/10, `echo $$ >&3; sleep 1000`)
+	holder, lines := begin(t, second/10, `echo $$ >&3; sleep 1000`)
 	line, err := lines.ReadString('\n')
 	pid, parseErr := strconv.Atoi(strings.TrimSpace(line))
 	if err != nil || parseErr != nil {
@@ -204,14 +211,14 @@ func TestStopped(t *testing.T) {
 	if err := syscall.Kill(-pid, syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	holder.Process.Signal(syscall.SIGSTOP)
+	holder.Process.Signal(stallSignal)
 	wantEnd(t, lines)
 }
 
 // If the guard is killed, the holder and the kernel end the program.
 func TestGuardGone(t *testing.T) {
 	t.Parallel()
-	holder, lines := begin(t, 20*second, 20*second, `GUARD=$PPID sh -c 'echo $GUARD >&3; exec sleep 1000' & wait`)
+	holder, lines := begin(t, 20*second, `GUARD=$PPID sh -c 'echo $GUARD >&3; exec sleep 1000' & wait`)
 	line, err := lines.ReadString('\n')
 	guard, parseErr := strconv.Atoi(strings.TrimSpace(line))
 	if err != nil || parseErr != nil {
@@ -229,6 +236,7 @@ func TestGuardGone(t *testing.T) {
 // The holder knows the program's own code, and not before all is over that the program has left
 // running.
 func TestCodes(t *testing.T) {
+	t.Parallel()
 	for script, code := range map[string]int{
 		`exit 3`:          3,
 		`kill -9 $$`:      128 + 9,
@@ -238,7 +246,7 @@ func TestCodes(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(code), func(t *testing.T) {
 			t.Parallel()
-			holder, lines := begin(t, 20*second, 20*second, script)
+			holder, lines := begin(t, 20*second, script)
 			holder.Wait()
 			if got := holder.ProcessState.ExitCode(); got != code {
 				t.Errorf("code %d, want %d", got, code)

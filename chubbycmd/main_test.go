@@ -1,0 +1,90 @@
+package chubbycmd
+
+import (
+	"flag"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// The test binary also serves as the chubby command, and as the program that the command runs.
+func TestMain(m *testing.M) {
+	switch {
+	case filepath.Base(os.Args[0]) == "chubby":
+		os.Exit(Main(os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
+	case len(os.Args) > 1 && os.Args[1] == "chubby":
+		os.Exit(Main(os.Args[2:], os.Stdin, os.Stdout, os.Stderr))
+	case len(os.Args) > 1 && os.Args[1] == "heartbeat":
+		heartbeat()
+	}
+
+	// Hide the user's own settings here, because a parallel test cannot change the environment.
+	for _, v := range os.Environ() {
+		if name, _, _ := strings.Cut(v, "="); strings.HasPrefix(name, variablePrefix) {
+			os.Unsetenv(name)
+		}
+	}
+	home, err := os.MkdirTemp("", "chubbycmd")
+	if err != nil {
+		panic(err)
+	}
+	defer os.RemoveAll(home)
+	os.Setenv("HOME", home)
+
+	// The parallel tests mostly wait for leases and elections. The flag -parallel overrides this.
+	if err := flag.Set("test.parallel", "4"); err != nil {
+		panic(err)
+	}
+	m.Run()
+}
+
+// heartbeat writes to file 3 who it is, for as long as it can: it does not end when told.
+func heartbeat() {
+	signal.Ignore(syscall.SIGTERM)
+	out := os.NewFile(3, "out")
+	line := []byte(fmt.Sprintln(os.Getenv("CHUBBY_GENERATION"), os.Getpid(), os.Getppid()))
+	for {
+		if _, err := out.Write(line); err != nil {
+			os.Exit(1)
+		}
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// freeAddr returns a loopback address at which nobody listens. It leaves a connection in TIME_WAIT
+// there, so for a minute Linux gives the port to no other test that listens on port 0.
+func freeAddr(t *testing.T) string {
+	t.Helper()
+	defer waitForForks()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	client, err := net.Dial("tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	server, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	server.Close() // the side that closes first goes into TIME_WAIT
+	_, _ = io.Copy(io.Discard, client)
+	return l.Addr().String()
+}
+
+// waitForForks waits for the child processes that other tests are starting. Until it has called
+// exec, such a child keeps open the listeners and files that this process has just closed.
+func waitForForks() {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+}
