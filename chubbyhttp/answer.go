@@ -16,8 +16,8 @@ import (
 // the leader's headers replace them.
 type answerWriter struct {
 	http.ResponseWriter
-	f      *forwarding
-	header http.Header // the leader's; nil after the final WriteHeader
+	forwarding *forwarding
+	header     http.Header // the leader's headers; nil after the final WriteHeader
 }
 
 func (w *answerWriter) Header() http.Header {
@@ -29,7 +29,9 @@ func (w *answerWriter) Header() http.Header {
 
 func (w *answerWriter) WriteHeader(code int) {
 	if code == http.StatusContinue {
-		return // it is meant for this replica; the server sends its own if the client has asked for it
+		// The leader's 100 Continue is meant for this replica. This replica's server sends its own
+		// if the client has asked for one.
+		return
 	}
 	header := w.ResponseWriter.Header()
 	switch {
@@ -48,13 +50,13 @@ func (w *answerWriter) WriteHeader(code int) {
 		w.header = nil
 		for _, name := range []string{"Content-Type", "Date"} {
 			if _, ok := header[name]; !ok {
-				header[name] = nil // or the server makes one up
+				header[name] = nil // keeps the server from adding its own value
 			}
 		}
-		if len(header["Trailer"]) > 0 && w.f.r.ProtoMajor == 1 {
+		if len(header["Trailer"]) > 0 && w.forwarding.r.ProtoMajor == 1 {
 			header.Del("Content-Length") // HTTP/1 has trailers only after chunks
 		}
-		w.f.keepBodyOpen()
+		w.forwarding.keepBodyOpen()
 		w.ResponseWriter.WriteHeader(code)
 	}
 }
@@ -72,6 +74,7 @@ func (w *answerWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return &upgradedConn{conn, io.MultiReader(early, conn)}, buffered, nil
 }
 
+// upgradedConn is a hijacked connection that first returns the bytes that the server had buffered.
 type upgradedConn struct {
 	net.Conn
 	reader io.Reader
@@ -81,10 +84,11 @@ func (c *upgradedConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
 
 func (c *upgradedConn) CloseWrite() error { return closeWrite(c.Conn) }
 
-// answerBody is the body of a leader's answer. It ends if the leader is replaced and silent.
+// answerBody is the body of a leader's answer. A read fails if the leader has been replaced and
+// sends nothing for serving.Silence.
 type answerBody struct {
 	io.ReadCloser
-	leader *leader
+	leader *knownLeader
 	cancel func() // ends the request to the leader
 }
 
@@ -94,20 +98,20 @@ func (b *answerBody) Read(p []byte) (int, error) {
 }
 
 func (b *answerBody) Close() error {
-	b.cancel() // or HTTP/2 waits in Close for a client that sends nothing
+	b.cancel() // without this, HTTP/2 waits in Close for a client that sends nothing
 	return b.ReadCloser.Close()
 }
 
-// buffers are what ReverseProxy copies answers with.
-type buffers struct{ pool sync.Pool }
+// bufferPool has the buffers with which ReverseProxy copies answers.
+type bufferPool struct{ pool sync.Pool }
 
 const bufferBytes = 32 << 10
 
-func (b *buffers) Get() []byte {
+func (b *bufferPool) Get() []byte {
 	if p, ok := b.pool.Get().(*[bufferBytes]byte); ok {
 		return p[:]
 	}
 	return make([]byte, bufferBytes)
 }
 
-func (b *buffers) Put(p []byte) { b.pool.Put((*[bufferBytes]byte)(p)) }
+func (b *bufferPool) Put(p []byte) { b.pool.Put((*[bufferBytes]byte)(p)) }

@@ -26,98 +26,102 @@ var (
 
 // attempt is one try to have one leader execute a request.
 //
-// A request that must not run twice is sent with Expect: 100-continue, and goAhead before its body.
-// The leader calls next only after it has read goAhead. So as long as that byte is not sent, the
-// request can be withdrawn: it has not run and never will, and its body is whole for the next try.
+// A request that must not run twice is sent with Expect: 100-continue, and with the byte goAhead
+// before its body. The leader calls the application's handler only after it has read goAhead. So
+// until that byte is sent, the request can be withdrawn: it has not run and never will, and its
+// body is still unread for the next attempt.
 type attempt struct {
-	f      *forwarding
-	leader *leader
-	ctx    context.Context
-	cancel context.CancelFunc
-	body   *heldBody // nil if the request may be repeated
+	forwarding *forwarding
+	leader     *knownLeader
+	ctx        context.Context
+	cancel     context.CancelFunc
+	body       *heldBody // nil if the request may be repeated
 
-	settle    sync.Once // RoundTrip has returned, or the attempt was abandoned before
-	abandoned bool      // set in settle
+	outcomeOnce sync.Once // runs when RoundTrip returns or the attempt is abandoned
+	abandoned   bool      // abandon came before RoundTrip returned; set inside outcomeOnce
 
-	// What net/http has reported. A RoundTripper may report nothing.
+	// httptrace sets these flags. A custom RoundTripper may set none of them.
 	traced, connected, wroteHeaders, metProxy atomic.Bool
 }
 
-// try sends the request to l. The error is errAgain if another try is allowed.
-func (f *forwarding) try(in *http.Request, l *leader) (*http.Response, error) {
-	a := &attempt{f: f, leader: l}
-	a.ctx, a.cancel = context.WithCancel(in.Context()) // which ends with the client's request
-	carrier, custom := l.conns.choose(in)
+// sendToLeader makes one attempt to send the request to l. The error matches errRetry if another
+// attempt is allowed.
+func (f *forwarding) sendToLeader(in *http.Request, l *knownLeader) (*http.Response, error) {
+	a := &attempt{forwarding: f, leader: l}
+	a.ctx, a.cancel = context.WithCancel(in.Context()) // also ends with the client's request
+	transport, custom := l.transports.chooseFor(in)
 	out := a.buildRequest(in, custom)
 	mark := out.Header.Get(markHeader)
-	resp, err := a.send(carrier, out)
+	resp, err := a.awaitAnswer(transport, out)
 	if err == nil && resp.Header.Get(refusedHeader) != mark {
 		f.mayHaveRun = true
 		return a.acceptAnswer(resp), nil
 	}
 
-	whole := a.body == nil || a.body.withdraw()
-	again := whole
+	bodyUnread := a.body == nil || a.body.withdraw()
+	retry := bodyUnread
 	switch {
 	case err == nil:
 		resp.Body.Close()
 		err = a.readRefusal(resp)
-		again = whole && !errors.Is(err, errMounted)
+		retry = bodyUnread && !errors.Is(err, errURLMismatch)
 	case a.metProxy.Load():
 		err = errProxied
-	case !whole, a.body == nil && a.mayHaveArrived(err):
+	case !bodyUnread, a.body == nil && a.mayHaveArrived(err):
 		f.mayHaveRun = true
-		f.copies++
+		f.deliveries++
 		err = fmt.Errorf("%w: %w", errUncertain, err)
 	case l.Doubt != nil:
 		err = fmt.Errorf("%w: %w", err, l.Doubt)
 	}
 	a.cancel()
-	if a.body != nil && a.body.stalled.Load() {
-		f.stalls++
+	if a.body != nil && a.body.timedOut.Load() {
+		f.continueTimeouts++
 	}
-	if again {
-		err = fmt.Errorf("%w: %w", errAgain, err)
+	if retry {
+		err = fmt.Errorf("%w: %w", errRetry, err)
 	}
 	return nil, fmt.Errorf("%s: %w", l.url, err)
 }
 
-// buildRequest returns the request to the leader. in is the client's, as ReverseProxy has cleaned it.
+// buildRequest returns the request to send to the leader. in is the client's request after
+// ReverseProxy has cleaned it. custom says that the program's own RoundTripper will send it.
 func (a *attempt) buildRequest(in *http.Request, custom bool) *http.Request {
-	f, l := a.f, a.leader
+	f, l := a.forwarding, a.leader
 	proxied := l.proxied.Load()
 	out := in.WithContext(httptrace.WithClientTrace(a.ctx, a.newTrace(custom && !proxied)))
 	out.Header = maps.Clone(in.Header)
 	out.URL = f.buildURL(l.url, proxied)
 	out.RequestURI = ""
-	out.Proto, out.ProtoMajor, out.ProtoMinor = "HTTP/1.1", 1, 1 // that of the client may be too old for Expect
+	// The client's version of HTTP may be too old for Expect.
+	out.Proto, out.ProtoMajor, out.ProtoMinor = "HTTP/1.1", 1, 1
 	m := mark{
-		want:       l.Want,
-		waits:      in.Body != nil || !isSafe(in.Method),
-		id:         f.id,
-		patience:   time.Until(f.deadline),
-		pathSum:    checksum(f.r.URL.Path),
-		querySum:   checksum(f.r.URL.RawQuery),
-		repeated:   listRepeated(in.Header),
-		zeroLength: in.Header.Get("Content-Length") == "0",
-		noEncoding: custom && in.Header.Get("Accept-Encoding") == "",
+		want:             l.Want,
+		bodyHeld:         in.Body != nil || !isSafeMethod(in.Method),
+		id:               f.requestID,
+		timeLeft:         time.Until(f.deadline),
+		pathSum:          checksum(f.r.URL.Path),
+		querySum:         checksum(f.r.URL.RawQuery),
+		repeatedHeaders:  listRepeatedHeaders(in.Header),
+		zeroLength:       in.Header.Get("Content-Length") == "0",
+		noAcceptEncoding: custom && in.Header.Get("Accept-Encoding") == "",
 	}
 	if proxied {
 		m.host, out.Host = in.Host, l.url.Host
 	}
 	out.Header.Set(markHeader, m.String())
 	out.Header.Del("Expect")
-	if !m.waits {
+	if !m.bodyHeld {
 		return out
 	}
 	out.Header.Set("Expect", "100-continue")
 	out.Trailer = in.Trailer.Clone()
 	a.body = &heldBody{
-		attempt:  a,
-		rest:     in.Body,
-		trailer:  out.Trailer,
-		patience: time.Second << min(f.stalls, 10),
-		asked:    make(chan struct{}),
+		attempt:         a,
+		source:          in.Body,
+		trailer:         out.Trailer,
+		continueTimeout: time.Second << min(f.continueTimeouts, 10),
+		released:        make(chan struct{}),
 	}
 	out.Body, out.GetBody = a.body, nil
 	switch {
@@ -127,7 +131,8 @@ func (a *attempt) buildRequest(in *http.Request, custom bool) *http.Request {
 		out.ContentLength = in.ContentLength + 1
 	default:
 		out.ContentLength = -1
-		out.TransferEncoding = []string{"chunked"} // or net/http reads a byte to see whether there is a body
+		// Without this, net/http reads a byte to see whether there is a body.
+		out.TransferEncoding = []string{"chunked"}
 	}
 	return out
 }
@@ -152,13 +157,15 @@ func (f *forwarding) buildURL(base *url.URL, proxied bool) *url.URL {
 	return &u
 }
 
-// escapeLeniently escapes what a path must not have, and keeps its slashes and escapes.
+// escapeLeniently escapes the characters that a path must not contain. It keeps the slashes and the
+// existing escapes.
 func escapeLeniently(path string) string {
 	return strings.NewReplacer("%2F", "/", "%25", "%").Replace(url.PathEscape(path))
 }
 
-// isSafe reports whether a method only reads, by its definition. net/http repeats the same ones.
-func isSafe(method string) bool {
+// isSafeMethod reports whether HTTP defines a method as read-only. net/http retries the same
+// methods.
+func isSafeMethod(method string) bool {
 	switch method {
 	case "", http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
 		return true
@@ -194,27 +201,28 @@ func (a *attempt) newTrace(checkProxy bool) *httptrace.ClientTrace {
 	}
 }
 
-// send waits for the header of the answer. A machine that is down answers nothing at all, so send
-// also ends when the request has waited too long, or when the cell has replaced the leader.
-func (a *attempt) send(carrier http.RoundTripper, out *http.Request) (*http.Response, error) {
-	f, l := a.f, a.leader
+// awaitAnswer sends out and waits for the header of the answer. A machine that is down never
+// answers, so awaitAnswer also gives up when the request has waited too long, or when the cell has
+// replaced the leader.
+func (a *attempt) awaitAnswer(transport http.RoundTripper, out *http.Request) (*http.Response, error) {
+	f, l := a.forwarding, a.leader
 	defer context.AfterFunc(l.Outdated, a.abandonIfUnsent)()
 	defer time.AfterFunc(time.Until(f.deadline), a.abandonIfUnsent).Stop()
 	if a.body == nil {
 		defer context.AfterFunc(l.Replaced, a.abandon)()
 	} else {
-		// The former leader may still have the answer, but it takes no more of a body.
-		defer l.AfterReplaced(f.h.wait(), a.abandon)()
+		// A replaced leader may still send its answer, but it reads no more of the request's body.
+		defer l.AfterReplaced(f.handler.waitTimeout(), a.abandon)()
 		defer l.AfterReplaced(serving.Silence, func() {
-			if f.body.pending() {
+			if f.body.isPending() {
 				a.abandon()
 			}
 		})()
 	}
-	resp, err := carrier.RoundTrip(out)
-	a.settle.Do(func() {})
+	resp, err := transport.RoundTrip(out)
+	a.outcomeOnce.Do(func() {})
 	if l.Outdated.Err() != nil {
-		l.conns.closeIdle()
+		l.transports.closeIdle()
 	}
 	if a.abandoned {
 		if err == nil {
@@ -236,13 +244,14 @@ func (a *attempt) abandonIfUnsent() {
 	}
 }
 
+// abandon cancels the request to the leader, unless RoundTrip has already returned.
 func (a *attempt) abandon() {
-	a.settle.Do(func() {
+	a.outcomeOnce.Do(func() {
 		a.abandoned = true
 		a.cancel()
-		if a.body != nil && !a.body.withdraw() && a.f.body.pending() {
+		if a.body != nil && !a.body.withdraw() && a.forwarding.body.isPending() {
 			// RoundTrip does not return while it waits for the client's body.
-			_ = http.NewResponseController(a.f.w).SetReadDeadline(longAgo)
+			_ = http.NewResponseController(a.forwarding.w).SetReadDeadline(expiredDeadline)
 		}
 	})
 }
@@ -260,21 +269,23 @@ func (a *attempt) mayHaveArrived(err error) bool {
 func (a *attempt) readRefusal(resp *http.Response) error {
 	reason := resp.Header.Get(reasonHeader)
 	switch {
-	case reason == reasonNotRewritten && !a.f.sendRewritten && isRewritten(a.f.r):
-		a.f.sendRewritten = true
+	case reason == reasonNotRewritten && !a.forwarding.sendRewritten && isRewritten(a.forwarding.r):
+		a.forwarding.sendRewritten = true
 		return errors.New("it wants the URL as this replica has rewritten it")
 	case reason != "":
-		return errMounted
+		return errURLMismatch
 	case a.leader.Doubt != nil:
 		return a.leader.Doubt
 	}
-	return errRefused
+	return errNotLeading
 }
 
-// acceptAnswer ties the rest of an answer to the leadership.
+// acceptAnswer returns resp with a body that cannot block forever after the leader has been
+// replaced.
 func (a *attempt) acceptAnswer(resp *http.Response) *http.Response {
 	if a.body != nil {
-		a.body.release() // middleware at the leader may have begun the answer without 100 Continue
+		// Middleware at the leader may have begun the answer without 100 Continue.
+		a.body.release()
 	}
 	conn := resp.Body
 	if resp.StatusCode == http.StatusSwitchingProtocols {
@@ -286,70 +297,71 @@ func (a *attempt) acceptAnswer(resp *http.Response) *http.Response {
 	return resp
 }
 
-// heldBody is the body of a request that must not be executed twice: goAhead, then the client's body.
+// heldBody is the body of a request that must not run twice: the byte goAhead, then the client's
+// body. It sends nothing until the leader asks for it with 100 Continue.
 type heldBody struct {
-	attempt  *attempt
-	rest     io.Reader   // nil if the client sent no body
-	trailer  http.Header // of the request to the leader
-	patience time.Duration
+	attempt         *attempt
+	source          io.Reader     // the client's body; nil if the client sent none
+	trailer         http.Header   // the trailer of the request to the leader
+	continueTimeout time.Duration // how long Read waits for 100 Continue
 
-	state   atomic.Int32
-	asked   chan struct{} // closed by release
-	once    sync.Once
-	stalled atomic.Bool // patience ran out
+	state       atomic.Int32  // bodyHeld, bodySending or bodyWithdrawn
+	released    chan struct{} // closed by release
+	releaseOnce sync.Once
+	timedOut    atomic.Bool // 100 Continue did not arrive within continueTimeout
 }
 
 const (
-	bodyWaits int32 = iota
-	bodyGoes
+	bodyHeld int32 = iota
+	bodySending
 	bodyWithdrawn
 )
 
-// release lets the body go, because the leader has asked for it.
-func (b *heldBody) release() { b.once.Do(func() { close(b.asked) }) }
+// release allows the body to be sent, because the leader has asked for it.
+func (b *heldBody) release() { b.releaseOnce.Do(func() { close(b.released) }) }
 
-// withdraw reports whether nothing was sent and nothing will be.
+// withdraw makes sure that the body is never sent. It returns false if sending has already begun.
 func (b *heldBody) withdraw() bool {
-	return b.state.CompareAndSwap(bodyWaits, bodyWithdrawn) || b.state.Load() == bodyWithdrawn
+	return b.state.CompareAndSwap(bodyHeld, bodyWithdrawn) || b.state.Load() == bodyWithdrawn
 }
 
 func (b *heldBody) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
-	if b.state.Load() != bodyGoes {
-		if !b.awaitRelease() || !b.state.CompareAndSwap(bodyWaits, bodyGoes) {
+	if b.state.Load() != bodySending {
+		if !b.awaitRelease() || !b.state.CompareAndSwap(bodyHeld, bodySending) {
 			return 0, errWithdrawn
 		}
 		p[0] = goAhead
 		return 1, nil
 	}
-	if b.rest == nil {
+	if b.source == nil {
 		return 0, io.EOF
 	}
-	n, err := b.rest.Read(p)
+	n, err := b.source.Read(p)
 	if err == io.EOF && b.trailer != nil {
-		maps.Copy(b.trailer, b.attempt.f.r.Trailer)
+		maps.Copy(b.trailer, b.attempt.forwarding.r.Trailer)
 	}
 	return n, err
 }
 
 // awaitRelease holds the body back from a RoundTripper that does not wait for 100 Continue, and
-// reports whether the body may go. net/http does not notice a broken connection during this time,
-// so the wait has a limit.
+// reports whether the body may be sent. net/http does not notice a broken connection during this
+// wait, so the wait has a timeout.
 func (b *heldBody) awaitRelease() bool {
 	a := b.attempt
-	if a.wroteHeaders.Load() { // otherwise 100 Continue would not be reported either
+	if a.wroteHeaders.Load() { // without a trace, 100 Continue is not reported either
 		select {
-		case <-b.asked:
+		case <-b.released:
 		case <-a.ctx.Done():
-		case <-time.After(b.patience):
-			b.stalled.Store(true)
+		case <-time.After(b.continueTimeout):
+			b.timedOut.Store(true)
 			return false
 		}
 	}
 	return a.ctx.Err() == nil
 }
 
-// Close leaves the client's body open, because another leader may want it.
+// Close leaves the client's body open, because a later attempt may need it.
 func (b *heldBody) Close() error { return nil }

@@ -81,14 +81,15 @@ func TestLivez(t *testing.T) {
 		{fmt.Errorf("entry 7: %w", level.ErrNewer), 200},
 	} {
 		w := httptest.NewRecorder()
-		livez(w, tt.fault)
+		serveLivez(w, tt.fault)
 		if w.Code != tt.code || tt.fault != nil && !strings.Contains(w.Body.String(), tt.fault.Error()) {
 			t.Errorf("%v: %d %q, want %d", tt.fault, w.Code, w.Body, tt.code)
 		}
 	}
 }
 
-// A node that has lost the majority runs, and is not ready; it is again when the others are back. One that was closed does not run.
+// A node that has lost the majority runs, and is not ready; it is again when the others are back.
+// One that was closed does not run.
 func TestLostMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
@@ -127,7 +128,8 @@ func TestLostMajority(t *testing.T) {
 	})
 }
 
-// A member that stopped by a fault which a restart does not mend keeps its process, and its pod is not ready.
+// A member that stopped by a fault which a restart does not mend keeps its process, and its pod is
+// not ready.
 func TestStoppedMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)

@@ -8,32 +8,34 @@ import (
 )
 
 const (
-	aheadChunkBytes = 4 << 10
-	aheadChunksMax  = 16
+	readAheadChunkBytes = 4 << 10
+	readAheadChunksMax  = 16
 )
 
 // clientBody is the body of a request that this replica could not serve at once.
 //
 // An HTTP/1 server notices that a client has left only after the body has been read. So clientBody
-// reads a short body ahead while the request waits. Its goroutine ends with the first Read of the
-// consumer, or else when the server ends the request.
+// reads a short body ahead while the request waits. The goroutine that reads ahead ends after the
+// first call of Read, or when the server ends the request.
 type clientBody struct {
-	source io.ReadCloser
-	ended  atomic.Bool           // source has returned io.EOF
-	failed atomic.Pointer[error] // any other error of source
+	source    io.ReadCloser
+	ended     atomic.Bool           // source has returned io.EOF
+	sourceErr atomic.Pointer[error] // the error of source, unless it is io.EOF
 
-	wanted atomic.Bool // the consumer reads
-	ahead  chan []byte // closed by the goroutine that reads ahead; nil without one
-	rest   []byte      // of the last chunk from ahead
+	readStarted atomic.Bool // Read was called, so reading ahead stops
+	aheadChunks chan []byte // chunks that were read ahead; nil if nothing reads ahead
+	unread      []byte      // the unread part of the last chunk from aheadChunks
 }
 
 func newClientBody(r *http.Request) *clientBody {
 	b := &clientBody{source: r.Body}
-	// A read would also ask for a body that is not wanted yet, or fill Trailer while it is copied.
+	// Reading ahead is harmful with Expect or Upgrade, where it would ask for data that is not
+	// wanted yet, and with trailers, where it would fill Trailer while that is being copied.
 	harmless := r.Header.Get("Expect") == "" && r.Header.Get("Upgrade") == "" && len(r.Trailer) == 0
-	if r.ProtoMajor == 1 && harmless && !isLimited(r.Body) && r.ContentLength <= aheadChunksMax*aheadChunkBytes {
-		b.ahead = make(chan []byte, aheadChunksMax)
-		size := int64(aheadChunkBytes)
+	short := r.ContentLength <= readAheadChunksMax*readAheadChunkBytes
+	if r.ProtoMajor == 1 && harmless && short && !isMaxBytesReader(r.Body) {
+		b.aheadChunks = make(chan []byte, readAheadChunksMax)
+		size := int64(readAheadChunkBytes)
 		if r.ContentLength > 0 {
 			size = min(size, r.ContentLength)
 		}
@@ -42,28 +44,28 @@ func newClientBody(r *http.Request) *clientBody {
 	return b
 }
 
-// isLimited reports whether body is an http.MaxBytesReader. At its limit, such a reader writes to
-// the header of the answer, which this request's own goroutine may be using.
-func isLimited(body io.Reader) bool {
+// isMaxBytesReader reports whether body is an http.MaxBytesReader. At its limit, such a reader
+// writes to the header of the answer, which this request's own goroutine may be using.
+func isMaxBytesReader(body io.Reader) bool {
 	return reflect.TypeOf(body) == reflect.TypeOf(http.MaxBytesReader(nil, nil, 0))
 }
 
 func (b *clientBody) readAhead(chunkBytes int) {
-	defer close(b.ahead)
-	for range aheadChunksMax {
+	defer close(b.aheadChunks)
+	for range readAheadChunksMax {
 		chunk := make([]byte, chunkBytes)
 		n, err := b.readSource(chunk)
 		if n > 0 {
-			b.ahead <- chunk[:n]
+			b.aheadChunks <- chunk[:n]
 		}
-		if err != nil || b.wanted.Load() {
+		if err != nil || b.readStarted.Load() {
 			return
 		}
 	}
 }
 
 func (b *clientBody) readSource(p []byte) (int, error) {
-	if err := b.err(); err != nil {
+	if err := b.readError(); err != nil {
 		return 0, err
 	}
 	if b.ended.Load() {
@@ -73,33 +75,33 @@ func (b *clientBody) readSource(p []byte) (int, error) {
 	if err == io.EOF {
 		b.ended.Store(true)
 	} else if err != nil {
-		b.failed.Store(&err)
+		b.sourceErr.Store(&err)
 	}
 	return n, err
 }
 
 func (b *clientBody) Read(p []byte) (int, error) {
-	b.wanted.Store(true)
-	if len(b.rest) == 0 && b.ahead != nil {
-		b.rest = <-b.ahead
+	b.readStarted.Store(true)
+	if len(b.unread) == 0 && b.aheadChunks != nil {
+		b.unread = <-b.aheadChunks
 	}
-	if len(b.rest) == 0 {
+	if len(b.unread) == 0 {
 		return b.readSource(p)
 	}
-	n := copy(p, b.rest)
-	b.rest = b.rest[n:]
+	n := copy(p, b.unread)
+	b.unread = b.unread[n:]
 	return n, nil
 }
 
 func (b *clientBody) Close() error { return b.source.Close() }
 
-// err returns why the body could not be read. b may be nil.
-func (b *clientBody) err() error {
-	if b == nil || b.failed.Load() == nil {
+// readError returns why the body could not be read. b may be nil.
+func (b *clientBody) readError() error {
+	if b == nil || b.sourceErr.Load() == nil {
 		return nil
 	}
-	return *b.failed.Load()
+	return *b.sourceErr.Load()
 }
 
-// pending reports whether the client has more to send. b may be nil.
-func (b *clientBody) pending() bool { return b != nil && !b.ended.Load() }
+// isPending reports whether the client has more to send. b may be nil.
+func (b *clientBody) isPending() bool { return b != nil && !b.ended.Load() }

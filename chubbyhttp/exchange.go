@@ -11,79 +11,86 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/chubbygo/chubby/internal/base/life"
 	"github.com/chubbygo/chubby/internal/frontend/serving"
 )
 
-// lastWords is how long a handler may go on writing after its term is over, from its first write.
-const lastWords = 250 * time.Millisecond
+// writeGracePeriod is how long a handler may still write after its term is over. It counts from the
+// handler's first write after that moment, or from that moment if a write is in progress.
+const writeGracePeriod = 250 * time.Millisecond
 
-// asideBytesMax bounds the copy that a write needs if it runs in a goroutine.
-const asideBytesMax = 128 << 10
+// asyncWriteBytesMax limits the bytes that are copied for one write that runs in its own goroutine.
+const asyncWriteBytesMax = 128 << 10
 
-// longAgo is a deadline that interrupts a connection at once.
-var longAgo = time.Unix(1, 0)
+// expiredDeadline is a deadline in the past. Setting it interrupts a connection at once.
+var expiredDeadline = time.Unix(1, 0)
 
-// exchange is a request that this process serves as the leader, and the ResponseWriter of next.
+// exchange is a request that this process serves as the leader. It is also the ResponseWriter that
+// the application's handler, next, gets.
 //
-// A blocked read or write ignores its context. So when the term is over, exchange interrupts them
-// with deadlines. That is not enough if middleware hides the deadlines, nor for a write of HTTP/2,
-// whose deadline waits for a connection that takes no more bytes. Then the operation runs in a
-// goroutine of its own, which next need not wait for. close waits for these goroutines, after it
-// has left the term.
+// A blocked read or write ignores its context. So when the term is over, exchange interrupts reads
+// and writes with deadlines. Deadlines do not help if middleware hides them, nor for an HTTP/2
+// write to a connection that takes no more bytes. In these cases each operation runs in its own
+// goroutine, and next need not wait for it. close waits for these goroutines after it has left the
+// term.
 type exchange struct {
 	term         *serving.Term
 	w            http.ResponseWriter
-	control      *http.ResponseController
+	controller   *http.ResponseController
 	body         io.ReadCloser
 	http1        bool
-	upgrades     bool // the client has asked for another protocol
+	wantsUpgrade bool // the client has asked for another protocol
 	hasDeadlines bool
-	writesAside  bool // each write runs in a goroutine
+	writesAsync  bool // each write runs in a goroutine
 	hasServer    bool // an http.Server recovers http.ErrAbortHandler
 
-	presetHeaders []string // what middleware had set in the answer, if a replica wants to know
+	// presetHeaders are the names of the answer's headers that middleware had set before next ran.
+	// They are recorded only for a request from another replica.
+	presetHeaders []string
 
 	// These fields belong to the goroutine that writes the answer.
-	answerBegun bool
-	closesConn  bool // the answer has Connection: close
-	hijacked    bool
-	abandoned   bool   // a goroutine may still be writing to w
-	served      bool   // next has returned without a panic
-	buffer      []byte // of a write that runs aside, and so may outlast the call
+	answerBegun    bool
+	closesConn     bool // the answer has Connection: close
+	hijacked       bool
+	writeAbandoned bool   // a write was given up, and its goroutine may still use w
+	served         bool   // next has returned without a panic
+	writeBuffer    []byte // a copy of the data of an async write, which may outlast Write
 
-	bodyEnded, readCut, writing atomic.Bool
+	bodyEnded       atomic.Bool // the request's body has been read to its end
+	readInterrupted atomic.Bool // the end of the term has cut off the request's body
+	writing         atomic.Bool // a write is in progress
 
-	lateWrite  chan struct{} // gets a token when next writes after the term is over
-	writeCut   chan struct{} // closed by interrupt
-	returned   chan struct{} // closed by close
-	stopWatch  func() bool
-	goroutines sync.WaitGroup
+	lateWrite        chan struct{} // signalled when next writes after the term is over
+	writeInterrupted chan struct{} // closed when writeGracePeriod has passed
+	handlerDone      chan struct{} // closed when the handler has returned
+	stopInterrupt    func() bool   // cancels the call of interruptIO at the end of the term
+	goroutines       sync.WaitGroup
 }
 
 // newExchange takes over a request that has entered t. The caller must call close.
 func newExchange(t *serving.Term, w http.ResponseWriter, r *http.Request) *exchange {
 	x := &exchange{
-		term:         t,
-		w:            w,
-		control:      http.NewResponseController(w),
-		body:         r.Body,
-		http1:        r.ProtoMajor == 1,
-		upgrades:     r.Header.Get("Upgrade") != "",
-		hasDeadlines: hasDeadlines(w),
-		lateWrite:    make(chan struct{}, 1),
-		writeCut:     make(chan struct{}),
-		returned:     make(chan struct{}),
+		term:             t,
+		w:                w,
+		controller:       http.NewResponseController(w),
+		body:             r.Body,
+		http1:            r.ProtoMajor == 1,
+		wantsUpgrade:     r.Header.Get("Upgrade") != "",
+		hasDeadlines:     hasDeadlines(w),
+		lateWrite:        make(chan struct{}, 1),
+		writeInterrupted: make(chan struct{}),
+		handlerDone:      make(chan struct{}),
 	}
-	x.writesAside = !x.hasDeadlines || !x.http1
+	x.writesAsync = !x.hasDeadlines || !x.http1
 	x.hasServer = r.Context().Value(http.ServerContextKey) != nil
 	if r.Body == nil {
 		x.body = http.NoBody
 	}
 	x.bodyEnded.Store(x.body == http.NoBody)
 	x.goroutines.Add(1)
-	x.stopWatch = context.AfterFunc(t.Over, func() {
+	x.stopInterrupt = context.AfterFunc(t.Over, func() {
 		defer x.goroutines.Done()
-		x.interrupt()
+		x.interruptIO()
 	})
 	return x
 }
@@ -104,8 +111,8 @@ func hasDeadlines(w http.ResponseWriter) bool {
 	return ok
 }
 
-// serve calls next. It may change r.
-func (x *exchange) serve(next http.Handler, r *http.Request) {
+// runHandler calls next with a context and a body that end with the term. It may change r.
+func (x *exchange) runHandler(next http.Handler, r *http.Request) {
 	ctx, release := x.term.Context(r.Context())
 	defer release()
 	if r.Body != nil && r.Body != http.NoBody {
@@ -118,56 +125,57 @@ func (x *exchange) serve(next http.Handler, r *http.Request) {
 	x.served = true
 	x.beginAnswer()
 	if x.http1 && !x.closesConn && x.term.Over.Err() != nil && !x.bodyEnded.Load() {
-		x.readCut.Store(true)
-		x.Flush() // before close breaks the connection
+		x.readInterrupted.Store(true)
+		x.Flush() // send the answer before close breaks the connection
 	}
 }
 
 // close leaves the term, and waits until nothing uses the request any more.
 func (x *exchange) close() {
-	close(x.returned)
-	if x.stopWatch() {
+	close(x.handlerDone)
+	if x.stopInterrupt() {
 		x.goroutines.Done()
 	}
 	x.term.Leave()
 	x.goroutines.Wait()
 	// An HTTP/1 server must not take the rest of an interrupted body for the next request. And the
 	// client must not take half an answer for a whole one.
-	unread := x.http1 && x.readCut.Load() && !x.closesConn && !x.hijacked
+	unread := x.http1 && x.readInterrupted.Load() && !x.closesConn && !x.hijacked
 	if unread {
 		x.w.Header().Set("Connection", "close") // for middleware that answers a panic of next
 	}
-	if (unread || x.abandoned) && x.served && x.hasServer {
+	if (unread || x.writeAbandoned) && x.served && x.hasServer {
 		panic(http.ErrAbortHandler)
 	}
 }
 
-// interrupt ends the reads of next at once, and its writes after lastWords. The term is over.
-func (x *exchange) interrupt() {
-	// After the body, an HTTP/1 server reads on to notice a client that leaves. A deadline would
-	// look like that.
+// interruptIO runs when the term is over. It makes the handler's reads fail at once, and its writes
+// after writeGracePeriod.
+func (x *exchange) interruptIO() {
+	// After the end of the body, an HTTP/1 server keeps reading to notice a client that leaves. It
+	// would take an expired deadline for such a client.
 	if !x.bodyEnded.Load() {
-		x.readCut.Store(true)
-		_ = x.control.SetReadDeadline(longAgo)
+		x.readInterrupted.Store(true)
+		_ = x.controller.SetReadDeadline(expiredDeadline)
 	}
 	if !x.writing.Load() {
 		select {
 		case <-x.lateWrite:
-		case <-x.returned:
+		case <-x.handlerDone:
 			return
 		}
 	}
 	select {
-	case <-time.After(lastWords):
-		close(x.writeCut)
-		_ = x.control.SetWriteDeadline(longAgo)
-	case <-x.returned:
+	case <-time.After(writeGracePeriod):
+		close(x.writeInterrupted)
+		_ = x.controller.SetWriteDeadline(expiredDeadline)
+	case <-x.handlerDone:
 	}
 }
 
-// runAside runs op in a goroutine, and waits until op returns or cut is closed. It passes a panic
-// of op on to the caller.
-func (x *exchange) runAside(cut <-chan struct{}, op func() (int64, error)) (n int64, finished bool, err error) {
+// runAsync runs op in a goroutine, and waits until op returns or cut is closed. If op panics,
+// runAsync panics in the caller's goroutine.
+func (x *exchange) runAsync(cut <-chan struct{}, op func() (int64, error)) (n int64, finished bool, err error) {
 	var result struct {
 		n        int64
 		err      error
@@ -192,11 +200,12 @@ func (x *exchange) runAside(cut <-chan struct{}, op func() (int64, error)) (n in
 
 func (x *exchange) requestBody() io.ReadCloser { return exchangeBody{x} }
 
-// exchangeBody is the body that next reads. It gives nothing after the term is over.
-type exchangeBody struct{ x *exchange }
+// exchangeBody is the request body that the application's handler reads. Its reads fail after the
+// term is over.
+type exchangeBody struct{ exchange *exchange }
 
 func (b exchangeBody) Read(p []byte) (int, error) {
-	x := b.x
+	x := b.exchange
 	if x.bodyEnded.Load() {
 		return x.body.Read(p)
 	}
@@ -218,7 +227,7 @@ func (x *exchange) readBody(p []byte) (int, error) {
 		return x.body.Read(p)
 	}
 	buffer := make([]byte, min(len(p), bufferBytes))
-	n, _, err := x.runAside(x.term.Over.Done(), func() (int64, error) {
+	n, _, err := x.runAsync(x.term.Over.Done(), func() (int64, error) {
 		n, err := x.body.Read(buffer)
 		return int64(n), err
 	})
@@ -227,17 +236,17 @@ func (x *exchange) readBody(p []byte) (int, error) {
 
 // Close can block too, because an HTTP/1 server reads the rest of the body in it.
 func (b exchangeBody) Close() error {
-	x := b.x
+	x := b.exchange
 	if x.hasDeadlines || x.bodyEnded.Load() {
 		return x.body.Close()
 	}
-	_, _, err := x.runAside(x.term.Over.Done(), func() (int64, error) { return 0, x.body.Close() })
+	_, _, err := x.runAsync(x.term.Over.Done(), func() (int64, error) { return 0, x.body.Close() })
 	return err
 }
 
 // beginAnswer completes the header before it is written.
 func (x *exchange) beginAnswer() {
-	if x.answerBegun || x.abandoned {
+	if x.answerBegun || x.writeAbandoned {
 		return
 	}
 	x.answerBegun = true
@@ -252,41 +261,38 @@ func (x *exchange) beginAnswer() {
 	}
 }
 
-// write runs an operation that can wait for the client to read.
-func (x *exchange) write(op func() (int64, error)) (int64, error) {
-	if x.abandoned {
+// runWrite runs op, a write that can block until the client reads.
+func (x *exchange) runWrite(op func() (int64, error)) (int64, error) {
+	if x.writeAbandoned {
 		return 0, x.term.Err()
 	}
 	x.writing.Store(true)
 	defer x.writing.Store(false)
 	if x.term.Over.Err() != nil {
-		select {
-		case x.lateWrite <- struct{}{}:
-		default:
-		}
+		life.Wake(x.lateWrite)
 	}
-	if !x.writesAside {
+	if !x.writesAsync {
 		return op()
 	}
-	n, finished, err := x.runAside(x.writeCut, op)
-	x.abandoned = !finished
+	n, finished, err := x.runAsync(x.writeInterrupted, op)
+	x.writeAbandoned = !finished
 	return n, err
 }
 
 func (x *exchange) Header() http.Header {
-	if x.abandoned {
+	if x.writeAbandoned {
 		return make(http.Header)
 	}
 	return x.w.Header()
 }
 
 func (x *exchange) WriteHeader(code int) {
-	if code >= 200 && !x.abandoned { // which only notes the status
+	if code >= 200 && !x.writeAbandoned { // a final status is only recorded, so it cannot block
 		x.beginAnswer()
 		x.w.WriteHeader(code)
 		return
 	}
-	_, _ = x.write(func() (int64, error) {
+	_, _ = x.runWrite(func() (int64, error) {
 		x.w.WriteHeader(code)
 		return 0, nil
 	})
@@ -294,15 +300,15 @@ func (x *exchange) WriteHeader(code int) {
 
 func (x *exchange) Write(p []byte) (int, error) {
 	x.beginAnswer()
-	if !x.writesAside {
+	if !x.writesAsync {
 		return x.writeBytes(p)
 	}
 	for written := 0; ; {
-		if x.abandoned {
+		if x.writeAbandoned {
 			return written, x.term.Err()
 		}
-		x.buffer = append(x.buffer[:0], p[written:min(written+asideBytesMax, len(p))]...)
-		n, err := x.writeBytes(x.buffer)
+		x.writeBuffer = append(x.writeBuffer[:0], p[written:min(written+asyncWriteBytesMax, len(p))]...)
+		n, err := x.writeBytes(x.writeBuffer)
 		written += n
 		if err != nil || written == len(p) {
 			return written, err
@@ -311,7 +317,7 @@ func (x *exchange) Write(p []byte) (int, error) {
 }
 
 func (x *exchange) writeBytes(p []byte) (int, error) {
-	n, err := x.write(func() (int64, error) {
+	n, err := x.runWrite(func() (int64, error) {
 		n, err := x.w.Write(p)
 		return int64(n), err
 	})
@@ -323,16 +329,16 @@ func (x *exchange) WriteString(s string) (int, error) { return x.Write([]byte(s)
 // ReadFrom keeps sendfile working.
 func (x *exchange) ReadFrom(r io.Reader) (int64, error) {
 	w, ok := x.w.(io.ReaderFrom)
-	if !ok || x.writesAside {
+	if !ok || x.writesAsync {
 		return io.Copy(struct{ io.Writer }{x}, r)
 	}
 	x.beginAnswer()
-	return x.write(func() (int64, error) { return w.ReadFrom(r) })
+	return x.runWrite(func() (int64, error) { return w.ReadFrom(r) })
 }
 
 func (x *exchange) FlushError() error {
 	x.beginAnswer()
-	_, err := x.write(func() (int64, error) { return 0, x.control.Flush() })
+	_, err := x.runWrite(func() (int64, error) { return 0, x.controller.Flush() })
 	return err
 }
 
@@ -340,18 +346,18 @@ func (x *exchange) Flush() { _ = x.FlushError() }
 
 // SetReadDeadline and SetWriteDeadline keep next from undoing an interruption.
 func (x *exchange) SetReadDeadline(deadline time.Time) error {
-	err := x.control.SetReadDeadline(deadline)
-	if x.readCut.Load() {
-		return x.control.SetReadDeadline(longAgo)
+	err := x.controller.SetReadDeadline(deadline)
+	if x.readInterrupted.Load() {
+		return x.controller.SetReadDeadline(expiredDeadline)
 	}
 	return err
 }
 
 func (x *exchange) SetWriteDeadline(deadline time.Time) error {
-	err := x.control.SetWriteDeadline(deadline)
+	err := x.controller.SetWriteDeadline(deadline)
 	select {
-	case <-x.writeCut:
-		return x.control.SetWriteDeadline(longAgo)
+	case <-x.writeInterrupted:
+		return x.controller.SetWriteDeadline(expiredDeadline)
 	default:
 		return err
 	}
@@ -377,31 +383,32 @@ func (x *exchange) CloseNotify() <-chan bool {
 // Hijack returns a connection that is closed with the term. An upgraded connection has no end that
 // Drain could wait for, so it is closed when the term takes no more requests.
 func (x *exchange) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	conn, buffered, err := x.control.Hijack()
+	conn, buffered, err := x.controller.Hijack()
 	if err != nil {
 		return nil, nil, err
 	}
 	x.hijacked = true
 	ends := x.term.Over
-	if x.upgrades {
+	if x.wantsUpgrade {
 		ends = x.term.Closing
 	}
 	c := &hijackedConn{Conn: conn, term: x.term}
-	c.stop = context.AfterFunc(ends, func() {
-		_ = conn.SetDeadline(longAgo) // Close of a TLS connection can wait for the client
+	c.stopAutoClose = context.AfterFunc(ends, func() {
+		_ = conn.SetDeadline(expiredDeadline) // Close of a TLS connection can wait for the client
 		conn.Close()
 	})
 	early, _ := buffered.Peek(buffered.Reader.Buffered())
 	buffered.Reader = bufio.NewReader(io.MultiReader(bytes.NewReader(early), c))
-	_, _ = buffered.Peek(len(early)) // so that Buffered is as it was
+	_, _ = buffered.Peek(len(early)) // refills the buffer, so that Buffered is unchanged
 	return c, buffered, nil
 }
 
-// hijackedConn gives nothing after the term is over, also in a process that was paused.
+// hijackedConn is a hijacked connection that returns no data after the term is over, even if the
+// process was paused meanwhile.
 type hijackedConn struct {
 	net.Conn
-	term *serving.Term
-	stop func() bool
+	term          *serving.Term
+	stopAutoClose func() bool
 }
 
 func (c *hijackedConn) Read(p []byte) (int, error) {
@@ -415,11 +422,11 @@ func (c *hijackedConn) Read(p []byte) (int, error) {
 func (c *hijackedConn) CloseWrite() error { return closeWrite(c.Conn) }
 
 func (c *hijackedConn) Close() error {
-	c.stop()
+	c.stopAutoClose()
 	return c.Conn.Close()
 }
 
-// closeWrite ends one direction of a connection, if the connection can do that.
+// closeWrite closes the sending side of a connection, if the connection supports that.
 func closeWrite(conn net.Conn) error {
 	if c, ok := conn.(interface{ CloseWrite() error }); ok {
 		return c.CloseWrite()

@@ -304,7 +304,7 @@ func TestWaitHoldsDuringDrain(t *testing.T) {
 			for _, method := range []string{"GET", "POST"} {
 				began := time.Now()
 				code, text := s.ask(t.Context(), i, method, "/", "")
-				if took := time.Since(began).Round(time.Second); code != 503 || took != h.wait() {
+				if took := time.Since(began).Round(time.Second); code != 503 || took != h.waitTimeout() {
 					t.Errorf("%s at r%d: %d %s after %v", method, i, code, text, took)
 				}
 			}

@@ -127,7 +127,8 @@ func TestNextDoesNotSeeTheCertificateOfAReplica(t *testing.T) {
 	wantPrefix(t, summarize(follower.Transport.RoundTrip(r)), "200 1") // a caller's certificate stays
 }
 
-// The replicas speak HTTP/2, which has no upgrades. The client sends before the upgrade is answered.
+// The replicas speak HTTP/2, which has no upgrades. The client sends before the upgrade is
+// answered.
 func TestUpgradeOverHTTPS(t *testing.T) {
 	node := openNode(t)
 	leader := site{tls: true, next: func(w http.ResponseWriter, _ *http.Request) {

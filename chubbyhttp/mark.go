@@ -11,7 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/frontend/serving"
 )
 
-// The headers between replicas. next never sees a mark, so no answer of next looks like a refusal.
+// These headers are used between replicas. The application's handler never sees a mark, so none of
+// its answers can look like a refusal.
 const (
 	markHeader    = "Chubby-Leader"  // in a request: the mark
 	refusedHeader = "Chubby-Refused" // in a refusal: the mark of the request
@@ -21,31 +22,33 @@ const (
 	reasonNotRewritten = "url-not-rewritten" // middleware rewrites the URL only at the first replica
 	reasonOtherPath    = "other-path"        // middleware rewrites the URL in different ways
 
-	// goAhead is the first byte of a body that has waited. The leader reads it before it calls
-	// next, and the first replica sends it only after 100 Continue.
+	// goAhead is the first byte of a held body. The first replica sends it only after 100 Continue,
+	// and the leader reads it before it calls the application's handler.
 	goAhead = '+'
 )
 
-// mark is what the first replica tells the leader about a request. Its text is GENERATION/FIELDS,
-// followed by /wait if the body waits. FIELDS is a URL query. Older releases send a random number
-// there and ignore what they get there, so new fields must go there too.
+// mark is the header in which the first replica describes a forwarded request to the leader. Its
+// text is GENERATION/FIELDS, followed by /wait if the body is held. FIELDS is a URL query. Older
+// releases send a random number as FIELDS and ignore the FIELDS that they receive, so new fields
+// must go there too.
 //
-// Anybody can make up a mark. So a mark must not let next see a path or an identity that the
-// middleware around the handler has not seen.
+// Any client can forge a mark. So a mark must not let the application's handler see a path or an
+// identity that the middleware around the LeaderHandler has not seen.
 type mark struct {
-	want  serving.Want
-	waits bool // the body begins with goAhead
+	want     serving.Want
+	bodyHeld bool // the body begins with goAhead
 
-	id       uint64        // the same in all copies of a request to one leadership; 0 from older releases
-	patience time.Duration // how much longer the request may wait
+	// id is the same in all deliveries of a request to one leadership. Older releases send 0.
+	id       uint64
+	timeLeft time.Duration // how much longer the request may wait
 
 	// Checksums of the URL as the first replica's handler saw it.
 	pathSum, querySum uint64
 
-	host       string   // the client's Host, if a proxy between the replicas replaces it
-	repeated   []string // the name of a header, once for each of its values after the first
-	zeroLength bool     // the client sent Content-Length: 0
-	noEncoding bool     // the client sent no Accept-Encoding, and a RoundTripper may add one
+	host             string   // the client's Host, if a proxy between the replicas replaces it
+	repeatedHeaders  []string // the name of a header, once for each of its values after the first
+	zeroLength       bool     // the client sent Content-Length: 0
+	noAcceptEncoding bool     // the client sent no Accept-Encoding, and a RoundTripper may add one
 }
 
 func checksum(text string) uint64 { return uint64(crc32.ChecksumIEEE([]byte(text))) }
@@ -63,22 +66,22 @@ func (m mark) String() string {
 	add("cell", m.want.Cell)
 	add("path", m.want.Path)
 	addNumber("session", uint64(m.want.Session))
-	addNumber("ms", uint64(max(m.patience.Milliseconds(), 0)))
+	addNumber("ms", uint64(max(m.timeLeft.Milliseconds(), 0)))
 	addNumber("pathsum", m.pathSum)
 	addNumber("querysum", m.querySum)
 	if m.host != "" {
 		add("host", m.host)
 	}
-	if len(m.repeated) > 0 {
-		add("repeated", strings.Join(m.repeated, " "))
+	if len(m.repeatedHeaders) > 0 {
+		add("repeated", strings.Join(m.repeatedHeaders, " "))
 	}
 	if m.zeroLength {
 		add("zerolength", "")
 	}
-	if m.noEncoding {
+	if m.noAcceptEncoding {
 		add("noencoding", "")
 	}
-	if m.waits {
+	if m.bodyHeld {
 		b = append(b, "/wait"...)
 	}
 	return string(b)
@@ -98,20 +101,20 @@ func parseMark(text string) (m mark, ok bool) {
 		return mark{}, false
 	}
 	number := func(name string, bits int) uint64 {
-		n, _ := strconv.ParseUint(fields.Get(name), 16, bits) // 0 if it is missing
+		n, _ := strconv.ParseUint(fields.Get(name), 16, bits) // 0 if the field is missing
 		return n
 	}
 	m.want.Cell = fields.Get("cell")
 	m.want.Path = fields.Get("path")
 	m.want.Session = chubby.SessionID(number("session", 64))
-	m.waits = wait == "wait"
+	m.bodyHeld = wait == "wait"
 	m.id = number("id", 64)
-	m.patience = time.Duration(number("ms", 32)) * time.Millisecond
+	m.timeLeft = time.Duration(number("ms", 32)) * time.Millisecond
 	m.pathSum = number("pathsum", 32)
 	m.querySum = number("querysum", 32)
 	m.host = fields.Get("host")
-	m.repeated = strings.Fields(fields.Get("repeated"))
+	m.repeatedHeaders = strings.Fields(fields.Get("repeated"))
 	m.zeroLength = fields.Has("zerolength")
-	m.noEncoding = fields.Has("noencoding")
+	m.noAcceptEncoding = fields.Has("noencoding")
 	return m, true
 }

@@ -65,7 +65,7 @@ func TestRequestToAnOlderLeader(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.handlers[0].Wait = 5 * time.Second
-		if code, text := s.ask(t.Context(), 0, "GET", "/bug", ""); code != 502 || panics.Load() != copiesMax {
+		if code, text := s.ask(t.Context(), 0, "GET", "/bug", ""); code != 502 || panics.Load() != deliveriesMax {
 			t.Errorf("%d %s after %d panics", code, text, panics.Load())
 		}
 		if code, text := s.ask(t.Context(), 0, "POST", "/", "order"); code != 200 || text != "wait +order" {

@@ -14,7 +14,8 @@ import (
 
 const browser = "text/html,application/xhtml+xml,*/*;q=0.8"
 
-// Any node shows the cell, as the members themselves tell it; without their answers it tells after a second what it knows.
+// Any node shows the cell, as the members themselves tell it; without their answers it tells after
+// a second what it knows.
 func TestPage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
@@ -46,34 +47,35 @@ func TestPage(t *testing.T) {
 		want("all run", 100*time.Millisecond, "HEALTHY", "cell test", "leader", leader.Status().ID)
 		cell.Crash((at + 1) % 3)
 		time.Sleep(time.Minute)
-		want("one is down", patience, "DEGRADED", "silent")
+		want("one is down", queryTimeout, "DEGRADED", "silent")
 		cell.Crash((at + 2) % 3)
 		time.Sleep(time.Minute)
-		want("alone", patience, "NO MAJORITY", "1 of 3 voters answer")
+		want("alone", queryTimeout, "NO MAJORITY", "1 of 3 voters answer")
 		cell.Restart((at + 1) % 3)
 		cell.Restart((at + 2) % 3)
 	})
 }
 
-// Whoever reloads the page does not make the members work: all who look within a second share one round.
+// Whoever reloads the page does not make the members work: all who look within a second share one
+// round.
 func TestPageAsksOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
 		cell.Leader()
-		p := &page{node: cell.Node(0)}
-		look := func() *round {
-			get(http.HandlerFunc(p.serve), "/", "")
+		p := &statusPage{node: cell.Node(0)}
+		look := func() *probeRound {
+			get(http.HandlerFunc(p.servePage), "/", "")
 			return p.round
 		}
 		cell.Partition([]int{0}, []int{1, 2}) // a round takes its second
 		start := time.Now()
-		rounds := make([]*round, 20)
+		rounds := make([]*probeRound, 20)
 		var wg sync.WaitGroup
 		for i := range rounds {
 			wg.Go(func() { rounds[i] = look() })
 		}
 		wg.Wait()
-		if d := time.Since(start); d > patience {
+		if d := time.Since(start); d > queryTimeout {
 			t.Errorf("they waited for %v", d)
 		}
 		for _, r := range append(rounds, look()) {
@@ -81,7 +83,7 @@ func TestPageAsksOnce(t *testing.T) {
 				t.Fatal("there were several rounds")
 			}
 		}
-		time.Sleep(recent + time.Millisecond)
+		time.Sleep(probeCacheTime + time.Millisecond)
 		if look() == rounds[0] {
 			t.Error("the page is old")
 		}

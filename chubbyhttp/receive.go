@@ -11,38 +11,39 @@ import (
 	"sync"
 )
 
-// serveReplica serves a request that another replica has passed on, or refuses it.
-func (h *LeaderHandler) serveReplica(w http.ResponseWriter, r *http.Request, text string) {
+// serveForwarded serves or refuses a request that another replica has forwarded. text is the
+// request's mark.
+func (h *LeaderHandler) serveForwarded(w http.ResponseWriter, r *http.Request, text string) {
 	m, ok := parseMark(text)
 	if !ok {
-		refuse(w, text, "")
+		refuseRequest(w, text, "")
 		return
 	}
 	t := h.gate.Enter(r.Context(), m.want)
 	if t == nil {
-		patience := h.wait()
+		timeout := h.waitTimeout()
 		if m.id != 0 {
-			patience = min(patience, m.patience)
+			timeout = min(timeout, m.timeLeft)
 		}
-		ctx, cancel := context.WithTimeout(r.Context(), patience)
+		ctx, cancel := context.WithTimeout(r.Context(), timeout)
 		defer cancel()
 		h.gate.AwaitHandover(ctx, m.want)
-		refuse(w, text, "")
+		refuseRequest(w, text, "")
 		return
 	}
 	r = r.WithContext(r.Context()) // a copy that shares Trailer, which the server fills later
 	x := newExchange(t, w, r)
 	defer x.close()
 	if reason := compareURL(r, m); reason != "" {
-		refuse(x, text, reason)
+		refuseRequest(x, text, reason)
 		return
 	}
 	switch {
-	case m.waits:
+	case m.bodyHeld:
 		var first [1]byte
 		_, err := io.ReadFull(x.requestBody(), first[:])
 		if t.Err() != nil {
-			refuse(x, text, "")
+			refuseRequest(x, text, "")
 			return
 		}
 		if err != nil || first[0] != goAhead || r.Context().Err() != nil {
@@ -50,23 +51,26 @@ func (h *LeaderHandler) serveReplica(w http.ResponseWriter, r *http.Request, tex
 			return
 		}
 	case m.id != 0:
-		if !h.executed.begin(m.id) {
+		if !h.executed.tryBegin(m.id) {
 			http.Error(x, textUncertain, http.StatusBadGateway)
 			return
 		}
-		defer h.executed.end(m.id)
+		defer h.executed.markEnded(m.id)
 	}
 	if m.id != 0 {
 		x.presetHeaders = slices.Collect(maps.Keys(w.Header()))
 	}
-	if m.host != "" && h.leaders.conns.hasProxy(&url.URL{Scheme: "http", Host: r.Host}) {
-		r.Host = m.host // only where replicas use a proxy, because middleware has not seen this Host
+	if m.host != "" && h.tracker.transports.hasProxy(&url.URL{Scheme: "http", Host: r.Host}) {
+		// Middleware has not seen this Host, so it is accepted only if the replicas use a proxy.
+		r.Host = m.host
 	}
 	restoreRequest(r, m)
-	x.serve(h.next, r)
+	x.runHandler(h.next, r)
 }
 
-func refuse(w http.ResponseWriter, mark, reason string) {
+// refuseRequest tells the forwarding replica that the request was not executed. An empty reason
+// means that this replica does not lead.
+func refuseRequest(w http.ResponseWriter, mark, reason string) {
 	w.Header().Set(refusedHeader, mark)
 	text := "this replica does not lead"
 	if reason != "" {
@@ -108,7 +112,7 @@ func sentURL(r *http.Request) *url.URL {
 	return u
 }
 
-// restoreRequest undoes in r what the way between the replicas has changed.
+// restoreRequest undoes the changes that the forwarding between the replicas has made to r.
 func restoreRequest(r *http.Request, m mark) {
 	r.Header = maps.Clone(r.Header)
 	r.Header.Del(markHeader)
@@ -118,15 +122,15 @@ func restoreRequest(r *http.Request, m mark) {
 		r.TLS = &state
 	}
 	if m.id != 0 {
-		dropDoubledValues(r.Header, m.repeated)
+		dropDoubledValues(r.Header, m.repeatedHeaders)
 	}
-	if m.noEncoding && r.Header.Get("Accept-Encoding") == "gzip" {
+	if m.noAcceptEncoding && r.Header.Get("Accept-Encoding") == "gzip" {
 		r.Header.Del("Accept-Encoding")
 	}
-	if m.waits {
+	if m.bodyHeld {
 		r.Header.Del("Expect")
 	}
-	if m.waits && r.ContentLength > 0 { // goAhead has been read
+	if m.bodyHeld && r.ContentLength > 0 { // goAhead has been read
 		r.ContentLength--
 		r.Header.Set("Content-Length", strconv.FormatInt(r.ContentLength, 10))
 		if r.ContentLength == 0 {
@@ -139,8 +143,8 @@ func restoreRequest(r *http.Request, m mark) {
 	}
 }
 
-// listRepeated returns the value of mark.repeated for a header.
-func listRepeated(header http.Header) (names []string) {
+// listRepeatedHeaders returns the name of each header once for each of its values after the first.
+func listRepeatedHeaders(header http.Header) (names []string) {
 	for name, values := range header {
 		for range len(values) - 1 {
 			names = append(names, name)
@@ -165,22 +169,23 @@ func dropDoubledValues(header http.Header, repeated []string) {
 	}
 }
 
-// executedSet has the IDs of forwarded requests without a body that run or have ended lately. When
-// a connection breaks, the first replica and net/http send such a request again, because they
-// cannot know whether it has arrived. That copy follows at once, so a short memory is enough.
+// executedSet has the IDs of the forwarded requests without a body that are running or have ended
+// recently. When a connection breaks, the first replica and net/http send such a request again,
+// because they cannot know whether it has arrived. The duplicate follows at once, so a short memory
+// is enough.
 type executedSet struct {
-	mu             sync.Mutex
-	running        map[uint64]bool
-	recent, former map[uint64]bool // recent becomes former when it has executedMax IDs
+	mu            sync.Mutex
+	running       map[uint64]bool
+	recent, older map[uint64]bool // recent becomes older when it has executedIDsMax IDs
 }
 
-const executedMax = 1 << 14
+const executedIDsMax = 1 << 14
 
-// begin reports whether the request is new, and notes it.
-func (s *executedSet) begin(id uint64) bool {
+// tryBegin records that the request with this ID is running. It returns false for a duplicate.
+func (s *executedSet) tryBegin(id uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.running[id] || s.recent[id] || s.former[id] {
+	if s.running[id] || s.recent[id] || s.older[id] {
 		return false
 	}
 	if s.running == nil {
@@ -190,12 +195,12 @@ func (s *executedSet) begin(id uint64) bool {
 	return true
 }
 
-func (s *executedSet) end(id uint64) {
+func (s *executedSet) markEnded(id uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.running, id)
-	if s.recent == nil || len(s.recent) == executedMax {
-		s.recent, s.former = make(map[uint64]bool), s.recent
+	if s.recent == nil || len(s.recent) == executedIDsMax {
+		s.recent, s.older = make(map[uint64]bool), s.recent
 	}
 	s.recent[id] = true
 }

@@ -14,80 +14,96 @@ import (
 	"github.com/chubbygo/chubby/internal/frontend/health"
 )
 
-// view is what the page for browsers shows. Its texts are safe to show; the template escapes them for HTML.
-type view struct {
+// pageView is the data of the page for browsers. Its texts are safe to show, and the template
+// escapes them for HTML. page.html reads the fields of the types in this file by name.
+type pageView struct {
 	health.Report
-	Level, Mark string // how bad it is, by colour and by sign
-	Why         string // the first finding, unless the summary says it
-	Command     bool   // Next is to be typed
-	Several     bool   // findings
-	Name        string
-	Self, AsOf  string
-	Members     []card
-	Locks       locks
-	Hour        past
-	Backup      string
+	Level, Mark     string // the severity, as a CSS class and as a symbol
+	Why             string // the first finding, unless the summary says it
+	NextIsCommand   bool   // Next is a command to type
+	SeveralFindings bool   // there is more than one finding
+	Name            string // the name of the cell
+	Self            string // the ID of this node
+	AsOf            string // the time of the probe
+	Members         []memberCard
+	Locks           locksView
+	Hour            historyView
+	Backup          string
 }
 
-// card is a member.
-type card struct {
-	Level, Icon, ID, Part, How string
-	Facts                      []fact
+// memberCard is the box that shows one member on the page.
+type memberCard struct {
+	Level, Icon, ID, Role, Activity string
+	Facts                           []labeledValue
 }
 
-type fact struct{ Name, Text string }
+// labeledValue is a figure on the page with its label, such as "disk free" and "12 GiB".
+type labeledValue struct{ Name, Text string }
 
-// locks are who holds what.
-type locks struct {
+// locksView is the page's table of locks and their holders.
+type locksView struct {
 	Search, Sort string
 	Counts       string
-	Columns      []column
-	Groups       []group
-	Note         string // why there is less than one might expect
+	Columns      []lockColumn
+	Groups       []lockGroup
+	Note         string // says why the table is empty, incomplete or out of date
 }
 
-type column struct{ Name, Link, Class, Sorted string }
+type lockColumn struct{ Name, Link, Class, Sorted string }
 
-type group struct {
+type lockGroup struct {
 	Name string
-	Rows []row
+	Rows []lockRow
 }
 
-type row struct {
-	Names                             []string // in the place of Path, if one of its names may be written from right to left
+type lockRow struct {
+	// PathSegments replaces Path if the path may contain right-to-left text.
+	PathSegments                      []string
 	Path, Holder, Held, Wait, Longest string
-	Dots                              string
+	Dots                              string // one dot for each waiter, up to six
 	Election                          bool
 }
 
-// levels gives each state of a cell its colour and its sign.
-var levels = map[health.State][2]string{
-	health.Healthy: {"ok", "✓"}, health.Degraded: {"warn", "▲"}, health.Partial: {"warn", "▲"}, health.Waiting: {"warn", "▲"},
-	health.Refusing: {"bad", "✕"}, health.NoLeader: {"bad", "✕"}, health.NoMajority: {"bad", "✕"}, health.Unreachable: {"bad", "✕"},
+// severities has the CSS class and the symbol for each state of a cell.
+var severities = map[health.State][2]string{
+	health.Healthy:     {"ok", "✓"},
+	health.Degraded:    {"warn", "▲"},
+	health.Partial:     {"warn", "▲"},
+	health.Waiting:     {"warn", "▲"},
+	health.Refusing:    {"bad", "✕"},
+	health.NoLeader:    {"bad", "✕"},
+	health.NoMajority:  {"bad", "✕"},
+	health.Unreachable: {"bad", "✕"},
 }
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.TimeOnly) }
 
-// look makes the page of what a round brought. query is that of the request.
-func (r *round) look(query url.Values, overview *chubby.Overview, hidden bool) *view {
-	v := &view{Report: r.report, Level: levels[r.report.State][0], Mark: levels[r.report.State][1], Name: health.Plain(cmp.Or(r.report.Cell, r.own.Cell))}
-	worth := false
+// buildView turns the members' answers into the data of the page. query is the URL query of the
+// request.
+func (r *probeRound) buildView(query url.Values, overview *chubby.Overview, hideNames bool) *pageView {
+	v := &pageView{
+		Report: r.report,
+		Level:  severities[r.report.State][0],
+		Mark:   severities[r.report.State][1],
+		Name:   health.Plain(cmp.Or(r.report.Cell, r.ownStatus.Cell)),
+	}
+	showFindings := false
 	for _, l := range r.report.Lines() {
 		switch l.Name {
 		case "next", "findings":
-			worth = true
+			showFindings = true
 		case "why":
 			v.Why = l.Text
 		case "backup":
 			v.Backup = "last backup: " + l.Text
 		}
 	}
-	if !worth { // else there is advice that nobody needs now
+	if !showFindings { // the report has only advice that is not needed now
 		v.Findings = nil
 	}
-	v.Several = len(v.Findings) > 1
-	v.Command = v.Next != "" && len(r.report.Findings) > 0 && slices.Contains(r.report.Findings[0].Type, v.Next)
-	v.Self, v.AsOf = health.Plain(r.own.ID), formatTime(r.ended)
+	v.SeveralFindings = len(v.Findings) > 1
+	v.NextIsCommand = v.Next != "" && len(r.report.Findings) > 0 && slices.Contains(r.report.Findings[0].Type, v.Next)
+	v.Self, v.AsOf = health.Plain(r.ownStatus.ID), formatTime(r.endTime)
 	answers := make(map[string]*chubby.Status)
 	for i := range r.answers {
 		if a := &r.answers[i]; a.Err == nil {
@@ -95,48 +111,56 @@ func (r *round) look(query url.Values, overview *chubby.Overview, hidden bool) *
 		}
 	}
 	for _, m := range r.report.Members {
-		v.Members = append(v.Members, cardOf(m, answers[m.ID], r.own.ID))
+		v.Members = append(v.Members, newMemberCard(m, answers[m.ID], r.ownStatus.ID))
 	}
 	for i := range r.answers {
 		s := &r.answers[i].Status
-		if r.answers[i].Err == nil && s.CellID == "" && !slices.ContainsFunc(r.report.Members, func(m health.Member) bool { return m.ID == s.ID }) {
-			v.Members = append(v.Members, card{Level: "warn", Icon: "warn", ID: health.Plain(s.ID), How: "runs, and is in no cell yet"})
+		isMember := slices.ContainsFunc(r.report.Members, func(m health.Member) bool { return m.ID == s.ID })
+		if r.answers[i].Err == nil && s.CellID == "" && !isMember {
+			v.Members = append(v.Members, memberCard{
+				Level:    "warn",
+				Icon:     "warn",
+				ID:       health.Plain(s.ID),
+				Activity: "runs, and is in no cell yet",
+			})
 		}
 	}
-	v.Locks = locksOf(r, query, overview, hidden)
-	v.Hour = pastOf(r, overview)
+	v.Locks = newLocksView(r, query, overview, hideNames)
+	v.Hour = newHistoryView(r, overview)
 	return v
 }
 
-func cardOf(m health.Member, s *chubby.Status, self string) card {
-	c := card{Level: "ok", Icon: "ok", ID: health.Plain(m.ID), Part: "votes"}
+// newMemberCard returns the card of member m. s is its status, or nil if it has not answered.
+func newMemberCard(m health.Member, s *chubby.Status, self string) memberCard {
+	c := memberCard{Level: "ok", Icon: "ok", ID: health.Plain(m.ID), Role: "votes"}
 	if !m.Voter {
-		c.Part = "no vote"
+		c.Role = "no vote"
 	}
 	if m.ID == self {
-		c.Part += ", this node"
+		c.Role += ", this node"
 	}
-	_, note, _ := strings.Cut(m.Note, "  ") // the first word of it is the part
+	_, note, _ := strings.Cut(m.Note, "  ") // the note begins with the member's role
 	switch {
 	case !m.Answers || s != nil && s.Role == chubby.RoleStopped:
-		c.Level, c.Icon, c.How = "bad", "bad", note
+		c.Level, c.Icon, c.Activity = "bad", "bad", note
 	case m.Leader:
-		c.Icon, c.How = "lead", "leads the cell"
+		c.Icon, c.Activity = "lead", "leads the cell"
 		if s != nil && s.LeaderFor >= time.Second {
-			c.How += " for " + health.Held(s.LeaderFor, false)
+			c.Activity += " for " + health.Held(s.LeaderFor, false)
 		}
 	case s == nil:
-		c.How = note
+		c.Activity = note
 	case s.LeaderID == "":
-		c.Level, c.Icon, c.How = "warn", "warn", "knows no cell leader"
+		c.Level, c.Icon, c.Activity = "warn", "warn", "knows no cell leader"
 	case !s.Ready:
-		c.Level, c.Icon, c.How = "warn", "warn", "not ready: "+strings.Replace(health.Plain(s.Waits), "this node", "it", 1)
+		c.Level, c.Icon = "warn", "warn"
+		c.Activity = "not ready: " + strings.Replace(health.Plain(s.Waits), "this node", "it", 1)
 	default:
-		c.How = "follows the leader"
+		c.Activity = "follows the leader"
 	}
-	add := func(name, text string) { c.Facts = append(c.Facts, fact{name, text}) }
+	add := func(name, text string) { c.Facts = append(c.Facts, labeledValue{name, text}) }
 	if m.Answers && (s == nil || s.LeaderID != "") {
-		add("behind", grouped(m.Behind))
+		add("behind", formatThousands(m.Behind))
 	}
 	if s == nil {
 		return c
@@ -144,7 +168,7 @@ func cardOf(m health.Member, s *chubby.Status, self string) card {
 	full := slices.IndexFunc(s.Refused, func(r chubby.Refusal) bool { return r.Limit == "MinFreeDisk" })
 	switch {
 	case full >= 0:
-		c.Level, c.How = "bad", c.How+"; its disk is full"
+		c.Level, c.Activity = "bad", c.Activity+"; its disk is full"
 		add("disk free", health.Size(s.Refused[full].Has))
 	case s.Dir == "":
 		add("disk", "in memory")
@@ -155,21 +179,22 @@ func cardOf(m health.Member, s *chubby.Status, self string) card {
 		add("slowest write", health.Brief(s.SlowestWrite))
 	}
 	if s.Release != "" {
-		add("release", health.Plain(short(s.Release)))
+		add("release", health.Plain(shortenVersion(s.Release)))
 	}
 	return c
 }
 
-// short gives of a version without a release the commit alone.
-func short(release string) string {
+// shortenVersion returns only the commit of a pseudo-version (v0.0.0-...). It returns other
+// versions unchanged.
+func shortenVersion(release string) string {
 	if at := strings.LastIndexByte(release, '-'); strings.HasPrefix(release, "v0.0.0-") {
 		release, _, _ = strings.Cut(release[at+1:], "+")
 	}
 	return release
 }
 
-// grouped gives a number with a comma between thousands.
-func grouped(n uint64) string {
+// formatThousands formats a number with commas between thousands.
+func formatThousands(n uint64) string {
 	text := strconv.FormatUint(n, 10)
 	for i := len(text) - 3; i > 0; i -= 3 {
 		text = text[:i] + "," + text[i:]
@@ -177,14 +202,16 @@ func grouped(n uint64) string {
 	return text
 }
 
-// The columns by which locks can be sorted. Otherwise those come first that have been waited for longest.
-var sorts = map[string]func(a, b *chubby.HeldLock) int{
+// lockOrders has a comparison for each column by which the locks can be sorted. Without a column,
+// the locks with the longest wait come first.
+var lockOrders = map[string]func(a, b *chubby.HeldLock) int{
 	"path":   func(a, b *chubby.HeldLock) int { return strings.Compare(a.Path, b.Path) },
 	"holder": func(a, b *chubby.HeldLock) int { return strings.Compare(health.Holder(a), health.Holder(b)) },
 	"held":   func(a, b *chubby.HeldLock) int { return -cmp.Compare(heldFor(a), heldFor(b)) },
 	"queue":  func(a, b *chubby.HeldLock) int { return -cmp.Compare(a.Waiters, b.Waiters) },
 }
 
+// heldFor returns how long the first holder has held l, or -1 if l has no holder.
 func heldFor(l *chubby.HeldLock) time.Duration {
 	if len(l.Holders) == 0 {
 		return -1
@@ -192,24 +219,33 @@ func heldFor(l *chubby.HeldLock) time.Duration {
 	return l.Holders[0].Held
 }
 
-func locksOf(r *round, query url.Values, o *chubby.Overview, hidden bool) (v locks) {
+func newLocksView(r *probeRound, query url.Values, o *chubby.Overview, hideNames bool) (v locksView) {
 	v.Search, v.Sort = query.Get("q"), query.Get("sort")
-	s := &r.own
-	v.Counts = fmt.Sprintf("%s held, %s waiting, %s sessions", grouped(uint64(s.Locks)), grouped(uint64(s.Waiters)), grouped(uint64(s.Sessions)))
+	s := &r.ownStatus
+	v.Counts = fmt.Sprintf("%s held, %s waiting, %s sessions",
+		formatThousands(uint64(s.Locks)), formatThousands(uint64(s.Waiters)), formatThousands(uint64(s.Sessions)))
 	switch {
-	case hidden:
+	case hideNames:
 		v.Note = "Names are not shown here. The chubby locks command shows them to those who may read them."
 		return v
 	case o == nil:
 		v.Note = "Others look at the locks of this node just now. The page tries again by itself."
 		return v
 	}
-	for _, c := range []column{
-		{Name: "Path", Link: "path"}, {Name: "Holder", Link: "holder"}, {Name: "Held for", Link: "held", Class: "n"},
-		{Name: "Waiting", Link: "queue", Class: "n"}, {Name: "Longest wait", Class: "n"},
+	for _, c := range []lockColumn{
+		{Name: "Path", Link: "path"},
+		{Name: "Holder", Link: "holder"},
+		{Name: "Held for", Link: "held", Class: "n"},
+		{Name: "Waiting", Link: "queue", Class: "n"},
+		{Name: "Longest wait", Class: "n"},
 	} {
-		if c.Sorted = "none"; c.Link == v.Sort {
-			c.Sorted = map[bool]string{true: "ascending", false: "descending"}[c.Class == ""]
+		switch {
+		case c.Link != v.Sort:
+			c.Sorted = "none"
+		case c.Class == "":
+			c.Sorted = "ascending"
+		default: // a column of numbers
+			c.Sorted = "descending"
 		}
 		c.Link = "?" + url.Values{"q": {v.Search}, "sort": {c.Link}}.Encode()
 		v.Columns = append(v.Columns, c)
@@ -234,15 +270,15 @@ func locksOf(r *round, query url.Values, o *chubby.Overview, hidden bool) (v loc
 		if len(g.list) == 0 {
 			continue
 		}
-		if by := sorts[v.Sort]; by != nil {
+		if by := lockOrders[v.Sort]; by != nil {
 			slices.SortStableFunc(g.list, by)
 		}
 		if len(g.list) < g.all {
-			g.name += fmt.Sprintf(": %d of %s, filter for others", len(g.list), grouped(uint64(g.all)))
+			g.name += fmt.Sprintf(": %d of %s, filter for others", len(g.list), formatThousands(uint64(g.all)))
 		}
-		add := group{Name: g.name}
+		add := lockGroup{Name: g.name}
 		for _, l := range g.list {
-			add.Rows = append(add.Rows, rowOf(l))
+			add.Rows = append(add.Rows, newLockRow(l))
 		}
 		v.Groups = append(v.Groups, add)
 	}
@@ -251,7 +287,7 @@ func locksOf(r *round, query url.Values, o *chubby.Overview, hidden bool) (v loc
 		v.Note = "This node is in no cell yet."
 	case o.Time.IsZero():
 		v.Note = "This node has not caught up with the cell yet: what it shows may be old."
-	case r.ended.Sub(o.Time) > stale, r.report.State == health.NoMajority:
+	case r.endTime.Sub(o.Time) > staleAfter, r.report.State == health.NoMajority:
 		v.Note = "As it was at " + formatTime(o.Time) + " UTC, when this node was last in touch with the cell."
 	case v.Search != "" && shown == 0:
 		v.Note = "No path and no holder has these words."
@@ -263,13 +299,14 @@ func locksOf(r *round, query url.Values, o *chubby.Overview, hidden bool) (v loc
 	return v
 }
 
-// stale is the age at which what a node tells is that of a time before.
-const stale = 30 * time.Second
+// staleAfter is the age of a node's state above which the page warns that the locks may be out of
+// date.
+const staleAfter = 30 * time.Second
 
-func rowOf(l *chubby.HeldLock) row {
-	r := row{Path: health.Plain(l.Path), Holder: health.Holder(l), Election: l.Election}
+func newLockRow(l *chubby.HeldLock) lockRow {
+	r := lockRow{Path: health.Plain(l.Path), Holder: health.Holder(l), Election: l.Election}
 	if strings.ContainsFunc(r.Path, func(c rune) bool { return c > unicode.MaxASCII }) {
-		r.Path, r.Names = "", strings.Split(r.Path, "/")[1:]
+		r.Path, r.PathSegments = "", strings.Split(r.Path, "/")[1:]
 	}
 	if len(l.Holders) > 0 {
 		r.Held = health.Held(l.Holders[0].Held, l.Holders[0].AtLeast)
@@ -278,7 +315,7 @@ func rowOf(l *chubby.HeldLock) row {
 	case l.Election:
 		r.Wait = health.StandBy(l.Waiters)
 	case l.Waiters > 0:
-		r.Wait, r.Longest = grouped(uint64(l.Waiters)), health.Held(l.Longest, l.AtLeast)
+		r.Wait, r.Longest = formatThousands(uint64(l.Waiters)), health.Held(l.Longest, l.AtLeast)
 		r.Dots = strings.Repeat("●", min(l.Waiters, 6))
 	}
 	return r

@@ -29,7 +29,7 @@ type Gate struct {
 
 	mu     sync.Mutex
 	term   *Term         // nil while this process does not lead
-	opened chan struct{} // closed when the next term begins; nil if nobody waits for that
+	opened chan struct{} // closed when the next term begins; nil until Leads asks for it
 }
 
 // Term is the time in which this process serves under one leadership.
@@ -39,27 +39,28 @@ type Term struct {
 	// Over ends with the leadership, or when the time to drain has passed. Requests must end then.
 	Over context.Context
 
-	gate       *Gate
-	leadership *chubby.Leadership
-	sequencer  chubby.Sequencer
-	held       context.Context // the leadership's context
-	idle       chan struct{}   // closed when the term is closed and no request runs
-	left       chan struct{}   // closed when Lead returns
+	gate          *Gate
+	leadership    *chubby.Leadership
+	sequencer     chubby.Sequencer
+	leadershipCtx context.Context // ends with the leadership
+	idle          chan struct{}   // closed when the term is closed and no request runs
+	leadReturned  chan struct{}   // closed when Lead returns
 
 	// Guarded by gate.mu.
-	running int
-	closed  bool
+	running int  // requests that have entered and not left
+	closed  bool // the term takes no more requests
 }
 
-// Want says which leadership a request is meant for. A zero field matches every leadership. Anybody
-// can make up a Want, so it can only have a request refused.
+// Want says which leadership a request is meant for. A zero field matches every leadership. Any
+// client can forge a Want, so its only possible effect is that a request is refused.
 type Want struct {
 	Cell, Path string
 	Generation uint64           // the leadership must be at least as new
 	Session    chubby.SessionID // tells apart two cells with one name
 }
 
-// WantAnyLeader returns the Want for every leadership at path, in any form that the client takes.
+// WantAnyLeader returns a Want that matches every leadership at path. path may have any form that
+// the client accepts.
 func WantAnyLeader(client *chubby.Client, path string) Want {
 	// A bad path has no leader, and the watch reports it.
 	clean, _ := rule.CleanPath(path, client.Cell(), rule.Limits{PathBytes: len(path) + 1, Depth: len(path) + 1})
@@ -80,18 +81,18 @@ func (g *Gate) Lead(ctx context.Context, l *chubby.Leadership, drain *time.Durat
 	held := l.Context()
 	over, end := context.WithCancelCause(held)
 	defer end(nil)
-	closing, shut := context.WithCancel(ctx)
-	defer shut()
-	defer context.AfterFunc(held, shut)()
+	closing, stopTaking := context.WithCancel(ctx)
+	defer stopTaking()
+	defer context.AfterFunc(held, stopTaking)()
 	t := &Term{
-		Closing:    closing,
-		Over:       over,
-		gate:       g,
-		leadership: l,
-		sequencer:  l.Sequencer(),
-		held:       held,
-		idle:       make(chan struct{}),
-		left:       make(chan struct{}),
+		Closing:       closing,
+		Over:          over,
+		gate:          g,
+		leadership:    l,
+		sequencer:     l.Sequencer(),
+		leadershipCtx: held,
+		idle:          make(chan struct{}),
+		leadReturned:  make(chan struct{}),
 	}
 	g.openTerm(t)
 	defer g.removeTerm(t)
@@ -133,16 +134,17 @@ func (g *Gate) closeTerm(t *Term) {
 func (g *Gate) removeTerm(t *Term) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.term == t { // and not another leadership of this process
+	if g.term == t { // a newer term of this process may have replaced t
 		g.term = nil
 	}
-	close(t.left)
+	close(t.leadReturned)
 }
 
-// takesRequests is called with gate.mu held. held.Err asks the clock, so a process that was paused
-// begins nothing even if Lead has not noticed yet.
+// takesRequests reports whether a new request may begin in this term. The leadership's context
+// checks the clock in Err, so a process that was paused begins no request even if Lead has not
+// noticed the pause yet. The caller holds t.gate.mu.
 func (t *Term) takesRequests() bool {
-	return !t.closed && t.held.Err() == nil
+	return !t.closed && t.leadershipCtx.Err() == nil
 }
 
 // Leads reports whether the gate is open, and returns a channel that is closed when it opens next.
@@ -183,8 +185,8 @@ func (g *Gate) AwaitHandover(ctx context.Context, want Want) {
 	}
 	defer g.RemoveWaiter()
 	select {
-	case <-t.left:
-	case <-t.held.Done():
+	case <-t.leadReturned:
+	case <-t.leadershipCtx.Done():
 	case <-ctx.Done():
 	}
 }
@@ -211,11 +213,11 @@ func (t *Term) Leave() {
 	}
 }
 
-// Err returns why the requests of this term must end, or nil. It asks the clock, so it can know
-// before Over does.
+// Err returns why the requests of this term must end, or nil. It checks the clock, so it can return
+// an error before Over has ended.
 func (t *Term) Err() error {
-	if t.held.Err() != nil {
-		return context.Cause(t.held)
+	if t.leadershipCtx.Err() != nil {
+		return context.Cause(t.leadershipCtx)
 	}
 	return context.Cause(t.Over)
 }
@@ -231,7 +233,7 @@ func (t *Term) Context(parent context.Context) (ctx context.Context, release fun
 	}
 }
 
-// termContext is a context whose Err asks the leadership's clock.
+// termContext is a request's context whose Err checks the leadership's lease against the clock.
 type termContext struct {
 	context.Context
 	term   *Term

@@ -32,8 +32,8 @@ const memoryPort = "1"
 // Locate returns the value that a leader has published, with a wildcard host replaced by the host
 // of the leader's member. The name of the leader's session says which member that is.
 //
-// If the cell knows no host, the value names this machine. That is right only if the leader runs
-// here, so doubt then says what to publish instead.
+// If the cell knows no host for the leader, the returned value names this machine. That is right
+// only if the leader runs here, so doubt then says what the leader should publish instead.
 func Locate(ctx context.Context, client *chubby.Client, info chubby.LeaderInfo) (value string, doubt error) {
 	value = string(info.Value)
 	if !HasWildcard(value) {
@@ -58,7 +58,7 @@ func findHost(ctx context.Context, client *chubby.Client, id string) (string, er
 	members, err := client.Members(ctx)
 	for err != nil && ctx.Err() == nil && !errors.Is(err, chubby.ErrClosed) {
 		select {
-		case <-time.After(watchAgain):
+		case <-time.After(retryPause):
 		case <-ctx.Done():
 		}
 		members, err = client.Members(ctx)

@@ -9,62 +9,67 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// Leader is what a process knows about the leader of an election at one time.
+// Leader is a process's knowledge of the leader of an election at one moment.
 type Leader struct {
 	Want  Want   // names the leadership
-	Value string // what the leader has published, after [Locate]
-	Err   error  // why no leader is known: ErrNotElected, ErrLocating, ErrClosed, or an error of the watch
-	Doubt error  // why other machines may not reach Value; see [Locate]
+	Value string // the leader's published value, after [Locate]
+	// Err says why no leader is known: ErrNotElected, ErrLocating, ErrClosed, or an error of the
+	// watch.
+	Err   error
+	Doubt error // why other machines may not reach Value; see [Locate]
 
-	// Outdated ends when something newer is known, if only another Value.
+	// Outdated ends when a newer state is known, even if only Value has changed.
 	Outdated context.Context
 	// Replaced ends when this leadership is known to be over, or when the watch ends.
 	Replaced context.Context
 }
 
-// watchAgain is how long Watch waits after the cell has refused a watch.
-const watchAgain = time.Second
+// retryPause is the pause before the next attempt after a watch or a request for the members has
+// failed.
+const retryPause = time.Second
 
-// Watch calls tell with each new state of the election at path, until ctx ends or the client is
+// Watch calls notify with each new state of the election at path, until ctx ends or the client is
 // closed. The last state has the error ErrClosed. The contexts of a state end after the next call
-// of tell, so a goroutine that they wake finds the next state.
-func Watch(ctx context.Context, client *chubby.Client, path string, tell func(Leader)) {
-	w := watcher{tell: tell, outdate: func() {}, replace: func() {}}
-	for w.observe(ctx, client, path) {
+// of notify, so a goroutine that they wake finds the next state.
+func Watch(ctx context.Context, client *chubby.Client, path string, notify func(Leader)) {
+	w := electionWatcher{notify: notify, endOutdated: func() {}, endReplaced: func() {}}
+	for w.followElection(ctx, client, path) {
 		select {
-		case <-time.After(watchAgain):
+		case <-time.After(retryPause):
 		case <-ctx.Done():
 		}
 	}
-	w.announce(Leader{Err: chubby.ErrClosed}, Want{})
-	w.replace()
+	w.publishState(Leader{Err: chubby.ErrClosed}, Want{})
+	w.endReplaced()
 }
 
-type watcher struct {
-	tell             func(Leader)
-	leadership       Want // the last one that the cell has named; zero if nobody leads
-	replaced         context.Context
-	outdate, replace context.CancelFunc
+// electionWatcher is the state of one call of Watch.
+type electionWatcher struct {
+	notify      func(Leader)
+	leadership  Want               // the last reported leadership; zero if nobody leads
+	replaced    context.Context    // Leader.Replaced of that leadership
+	endOutdated context.CancelFunc // ends Leader.Outdated of the last state
+	endReplaced context.CancelFunc // ends replaced
 }
 
-// observe follows the election until the watch fails, and reports whether to watch again.
-func (w *watcher) observe(ctx context.Context, client *chubby.Client, path string) bool {
+// followElection follows the election until the watch fails, and reports whether to watch again.
+func (w *electionWatcher) followElection(ctx context.Context, client *chubby.Client, path string) bool {
 	for info, err := range client.ObserveLeader(ctx, path) {
 		switch {
 		case ctx.Err() != nil, errors.Is(err, chubby.ErrClosed):
 			return false
 		case err != nil:
-			w.announce(Leader{Err: err}, w.leadership) // which may still stand
+			w.publishState(Leader{Err: err}, w.leadership) // that leadership may still last
 		case info.Generation == 0:
-			w.announce(Leader{Err: chubby.ErrNotElected}, Want{})
+			w.publishState(Leader{Err: chubby.ErrNotElected}, Want{})
 		default:
 			want := Want{Cell: client.Cell(), Path: info.Path, Generation: info.Generation, Session: info.Session}
-			if want != w.leadership && HasWildcard(string(info.Value)) { // Locate may have to wait
-				w.announce(Leader{Err: ErrLocating}, want)
+			if want != w.leadership && HasWildcard(string(info.Value)) { // Locate may block
+				w.publishState(Leader{Err: ErrLocating}, want)
 			}
 			l := Leader{Want: want}
 			l.Value, l.Doubt = Locate(ctx, client, info)
-			w.announce(l, want)
+			w.publishState(l, want)
 		}
 	}
 	return true
@@ -73,16 +78,18 @@ func (w *watcher) observe(ctx context.Context, client *chubby.Client, path strin
 // ErrLocating is the error of a leader while its wildcard address is looked up.
 var ErrLocating = errors.New("the cell has not said yet at which address it knows the leader")
 
-func (w *watcher) announce(l Leader, leadership Want) {
+// publishState passes l to notify, and then ends the contexts of the state before. It ends Replaced
+// only if leadership differs from the last one.
+func (w *electionWatcher) publishState(l Leader, leadership Want) {
 	if w.replaced == nil || leadership != w.leadership {
-		defer w.replace()
+		defer w.endReplaced()
 		w.leadership = leadership
-		w.replaced, w.replace = context.WithCancel(context.Background())
+		w.replaced, w.endReplaced = context.WithCancel(context.Background())
 	}
-	defer w.outdate()
-	l.Outdated, w.outdate = context.WithCancel(context.Background())
+	defer w.endOutdated()
+	l.Outdated, w.endOutdated = context.WithCancel(context.Background())
 	l.Replaced = w.replaced
-	w.tell(l)
+	w.notify(l)
 }
 
 // Silence is how long a sender waits for more of an answer from a leader that was replaced. The
@@ -106,8 +113,8 @@ func (l *Leader) AfterReplaced(d time.Duration, f func()) (stop func()) {
 	}
 }
 
-// Pause returns how long to wait before a leader is asked again that has refused a request, or
-// could not be reached, the given number of times in a row.
+// Pause returns the backoff before the next attempt to reach a leader. failures is how many
+// attempts in a row the leader has refused or not received.
 func Pause(failures int) time.Duration {
 	pause := min(10*time.Millisecond<<min(max(failures-1, 0), 6), 500*time.Millisecond)
 	return pause/2 + rand.N(pause/2)

@@ -10,18 +10,18 @@ import (
 	"time"
 )
 
-// conns carries requests from this replica to a leader.
-type conns struct {
-	plain    *http.Transport   // nil if custom is set
-	upgrades *http.Transport   // speaks only HTTP/1.1; nil if custom carries upgrades too
-	custom   http.RoundTripper // the program's own, which the handler neither copies nor closes
+// transports are the RoundTrippers that send requests from this replica to a leader.
+type transports struct {
+	plain    *http.Transport   // for ordinary requests; nil if custom is set
+	upgrades *http.Transport   // for upgrades, HTTP/1.1 only; nil if custom sends them too
+	custom   http.RoundTripper // the program's RoundTripper, which is neither copied nor closed
 }
 
-func newConns(t *http.Transport, custom http.RoundTripper) conns {
+func newTransports(t *http.Transport, custom http.RoundTripper) transports {
 	if plain, ok := custom.(*http.Transport); ok {
 		t, custom = plain, nil
 	}
-	c := conns{custom: custom}
+	c := transports{custom: custom}
 	if custom == nil {
 		c.plain = copyTransport(t)
 	}
@@ -54,13 +54,14 @@ func copyTransport(t *http.Transport) *http.Transport {
 	if t.TLSClientConfig != nil && slices.Contains(t.TLSClientConfig.NextProtos, "h2") {
 		t.ForceAttemptHTTP2 = true
 	}
-	t.ExpectContinueTimeout = math.MaxInt64 // never send the body unasked; attempt decides how long it waits
-	t.DisableCompression = true             // what next has written stays as it is
+	// Never send the body before 100 Continue. The attempt decides how long to wait for that.
+	t.ExpectContinueTimeout = math.MaxInt64
+	t.DisableCompression = true // pass the answer on as the application wrote it
 	return t
 }
 
-// clone returns conns with the same settings and no connections.
-func (c conns) clone() conns {
+// clone returns transports with the same settings and no connections.
+func (c transports) clone() transports {
 	if c.plain != nil {
 		c.plain = c.plain.Clone()
 	}
@@ -70,8 +71,8 @@ func (c conns) clone() conns {
 	return c
 }
 
-// choose returns what carries r, and whether that is the program's own RoundTripper.
-func (c conns) choose(r *http.Request) (carrier http.RoundTripper, custom bool) {
+// chooseFor returns the RoundTripper for r, and whether it is the program's own.
+func (c transports) chooseFor(r *http.Request) (transport http.RoundTripper, custom bool) {
 	switch {
 	case c.upgrades != nil && r.Header.Get("Upgrade") != "":
 		return c.upgrades, false
@@ -83,7 +84,7 @@ func (c conns) choose(r *http.Request) (carrier http.RoundTripper, custom bool) 
 
 // hasProxy reports whether the Transport hands requests for u to a proxy that reads them. With
 // HTTPS or SOCKS a proxy only makes a tunnel.
-func (c conns) hasProxy(u *url.URL) bool {
+func (c transports) hasProxy(u *url.URL) bool {
 	if c.upgrades == nil || c.upgrades.Proxy == nil || u.Scheme != "http" {
 		return false
 	}
@@ -91,7 +92,7 @@ func (c conns) hasProxy(u *url.URL) bool {
 	return err == nil && proxy != nil && proxy.Scheme != "socks5" && proxy.Scheme != "socks5h"
 }
 
-func (c conns) closeIdle() {
+func (c transports) closeIdle() {
 	if c.plain != nil {
 		c.plain.CloseIdleConnections()
 	}

@@ -27,8 +27,9 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// With this variable TestStates writes its pages into that directory, after an hour with some work, and has the Chromium in PATH take
-// pictures of them. docs/operations.md shows the one of the healthy cell.
+// With this variable TestStates writes its pages into that directory, after an hour with some work,
+// and has the Chromium in PATH take pictures of them. docs/operations.md shows the one of the
+// healthy cell.
 var pictures = os.Getenv("CHUBBY_PICTURES")
 
 // scene is a cell with its services.
@@ -251,8 +252,8 @@ func textOf(page string) string {
 	return times.ReplaceAllString(spaces.ReplaceAllString(html.UnescapeString(text), " "), "T")
 }
 
-// ownOnly looks for anything in a page that is not its own: one style and one script, whose hashes the policy has, and no address elsewhere
-// but the link that a reader may follow.
+// ownOnly looks for anything in a page that is not its own: one style and one script, whose hashes
+// the policy has, and no address elsewhere but the link that a reader may follow.
 func ownOnly(t *testing.T, w *httptest.ResponseRecorder) {
 	t.Helper()
 	text, rule := w.Body.String(), w.Header().Get("Content-Security-Policy")
@@ -276,8 +277,8 @@ func ownOnly(t *testing.T, w *httptest.ResponseRecorder) {
 	}
 }
 
-// shoot has a browser take pictures of a page, which comes from a server with its headers. No window is as narrow as a telephone, so
-// there the page is in a frame, which it forbids.
+// shoot has a browser take pictures of a page, which comes from a server with its headers. No
+// window is as narrow as a telephone, so there the page is in a frame, which it forbids.
 func shoot(t *testing.T, name string, page *httptest.ResponseRecorder) {
 	if err := os.WriteFile(filepath.Join(pictures, name+".html"), page.Body.Bytes(), 0o666); err != nil {
 		t.Fatal(err)
@@ -315,8 +316,8 @@ func shoot(t *testing.T, name string, page *httptest.ResponseRecorder) {
 	}
 }
 
-// What must not be shown is on no page and in no JSON: with the option nothing that users name, and once there are access control lists
-// what everybody may read. Lines for curl never have names.
+// What must not be shown is on no page and in no JSON: with the option nothing that users name, and
+// once there are access control lists what everybody may read. Lines for curl never have names.
 func TestNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scene{t: t, cell: chubbytest.NewCell(t, 3)}
@@ -366,7 +367,8 @@ func TestNames(t *testing.T) {
 	})
 }
 
-// The lane of the cell leaders ends with the one that leads now, also if it changed more often than is remembered.
+// The lane of the cell leaders ends with the one that leads now, also if it changed more often than
+// is remembered.
 func TestLaneOfLeaders(t *testing.T) {
 	now := time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC)
 	s := &chubby.Status{LeaderID: "c", LeaderFor: 6 * time.Minute, Began: now.Add(-30 * time.Minute)}
@@ -374,8 +376,8 @@ func TestLaneOfLeaders(t *testing.T) {
 		{Kind: chubby.PastLeader, Time: now.Add(-15 * time.Minute), Who: "b", Before: "a", Lasted: 3 * time.Minute},
 		{Kind: chubby.PastNoLeader, Time: now.Add(-9 * time.Minute)},
 	}
-	want := []bar{{"50.00%", "20.00%", "l", "a"}, {"75.00%", "10.00%", "l", "b"}, {"90.00%", "10.00%", "l", "c"}}
-	if got := lanes(events, s, now)[0].Bars; !slices.Equal(got, want) {
+	want := []timelineBar{{"50.00%", "20.00%", "l", "a"}, {"75.00%", "10.00%", "l", "b"}, {"90.00%", "10.00%", "l", "c"}}
+	if got := buildLanes(events, s, now)[0].Bars; !slices.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}
 }

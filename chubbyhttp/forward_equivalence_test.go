@@ -22,7 +22,8 @@ var (
 )
 
 // Random requests go once to the leader and once to a follower, through routers and middleware.
-// What next sees and what the client gets must be equal, but for the list in the comment of ToLeader.
+// What next sees and what the client gets must be equal, but for the list in the comment of
+// ToLeader.
 func TestAnyRequestIsTheSame(t *testing.T) {
 	node := openNode(t)
 	for i, tt := range []struct {
@@ -174,7 +175,8 @@ func answerAtRandom(w http.ResponseWriter, r *http.Request) {
 		w.Header().Add("Vary", "Cookie")
 		w.Header()["Set-Cookie"] = []string{"a=1", "b=2"}
 	}
-	// Whether net/http guesses a type depends on the version of HTTP if the body is not written at once.
+	// Whether net/http guesses a type depends on the version of HTTP if the body is not written at
+	// once.
 	w.Header()["Content-Type"] = pick(rnd, nil, []string{"text/event-stream"}, []string{"application/json"})
 	code := pick(rnd, 200, 200, 201, 204, 302, 304, 404, 421, 502, 503)
 	if code == http.StatusNotModified {

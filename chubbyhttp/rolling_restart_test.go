@@ -19,7 +19,8 @@ import (
 
 const orders = "/orders/leader"
 
-// resource is what the leader writes to. It refuses a leader that was replaced, and counts how often each order was made.
+// resource is what the leader writes to. It refuses a leader that was replaced, and counts how
+// often each order was made.
 type resource struct {
 	mu    sync.Mutex
 	guard fence.Guard
@@ -91,8 +92,8 @@ func (p *replica) resign() {
 	<-p.ended
 }
 
-// All replicas are restarted, one after the other and the leader each time, while clients go on. No request fails, each order is
-// made once, and no leader writes after its successor.
+// All replicas are restarted, one after the other and the leader each time, while clients go on. No
+// request fails, each order is made once, and no leader writes after its successor.
 func TestRollingRestart(t *testing.T) {
 	cell := chubbytest.NewCell(t, 3)
 	cell.Leader()

@@ -13,8 +13,9 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// A cell with a leader and a majority refuses calls, because one of its limits is reached. The first line of the page says which calls and
-// why, the probe for readiness fails, and the metric of the alert names the limit. When there is room again all is well.
+// A cell with a leader and a majority refuses calls, because one of its limits is reached. The
+// first line of the page says which calls and why, the probe for readiness fails, and the metric of
+// the alert names the limit. When there is room again all is well.
 func TestPagesTellWhatIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1, func(o *chubby.Options) {

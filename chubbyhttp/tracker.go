@@ -1,0 +1,93 @@
+package chubbyhttp
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/frontend/serving"
+)
+
+// leaderTracker keeps track of the leader of the election at a path. It starts to watch at the
+// first call of currentLeader, and stops when the client or the tracker is closed.
+type leaderTracker struct {
+	client     *chubby.Client
+	path       string
+	ctx        context.Context
+	stop       context.CancelFunc
+	startOnce  sync.Once
+	wg         sync.WaitGroup
+	transports transports // cloned for each leader; set before currentLeader is called
+
+	current        atomic.Pointer[knownLeader]
+	endPlaceholder context.CancelFunc // ends Outdated of the placeholder that current starts with
+}
+
+// knownLeader is this replica's knowledge of the current leader, with the connections to it.
+type knownLeader struct {
+	serving.Leader
+	url        *url.URL    // nil if Err is set
+	transports transports  // used only for this leader
+	proxied    atomic.Bool // requests pass an HTTP proxy, which routes them by their Host
+}
+
+func newLeaderTracker(client *chubby.Client, path string) *leaderTracker {
+	o := &leaderTracker{client: client, path: path}
+	o.ctx, o.stop = context.WithCancel(context.Background())
+	first := serving.Leader{Err: errors.New("the cell has not said yet who leads")}
+	first.Outdated, o.endPlaceholder = context.WithCancel(context.Background())
+	o.current.Store(&knownLeader{Leader: first})
+	return o
+}
+
+// currentLeader returns the latest known state of the election. The first call starts the watch.
+func (o *leaderTracker) currentLeader() *knownLeader {
+	o.startOnce.Do(func() {
+		o.wg.Go(func() { serving.Watch(o.ctx, o.client, o.path, o.setLeader) })
+	})
+	return o.current.Load()
+}
+
+func (o *leaderTracker) setLeader(known serving.Leader) {
+	l := &knownLeader{Leader: known}
+	if l.Err == nil {
+		l.url, l.Err = parseLeaderURL(l.Value)
+	}
+	if l.Err == nil {
+		l.transports = o.transports.clone()
+		l.proxied.Store(l.transports.hasProxy(l.url))
+	}
+	// The server of a former leader would wait in Shutdown for connections that were never used.
+	o.current.Swap(l).transports.closeIdle()
+	o.endPlaceholder()
+}
+
+func (o *leaderTracker) close() {
+	o.stop()
+	o.startOnce.Do(func() { o.setLeader(serving.Leader{Err: chubby.ErrClosed}) })
+	o.wg.Wait()
+}
+
+// parseLeaderURL returns the base URL that a leader has published.
+func parseLeaderURL(value string) (*url.URL, error) {
+	text, isURL := value, strings.Contains(value, "://")
+	if !isURL {
+		text = "http://" + value
+	}
+	u, err := url.Parse(text)
+	valid := err == nil &&
+		(u.Scheme == "http" || u.Scheme == "https") &&
+		u.Hostname() != "" &&
+		(u.Port() != "" || isURL) &&
+		strings.TrimSuffix(text, "/") == u.Scheme+"://"+u.Host
+	if !valid {
+		return nil, fmt.Errorf("the leader has published %q; use host:port, http://host:port or https://host:port",
+			value)
+	}
+	return &url.URL{Scheme: u.Scheme, Host: u.Host}, nil
+}
