@@ -6,9 +6,9 @@ import (
 )
 
 // Kill ends the process of node i like kill -9 or a panic: its machine runs on, and its disk keeps
-// everything. With Options.ReleaseOnCrash the cell ends its sessions at once, or, if the node is cut
-// off, when the network heals soon enough. Without the option they wait for their leases, as after
-// [Cell.Crash].
+// everything. With Options.ReleaseOnCrash the cell ends its sessions at once, or, if the node is
+// cut off, when the network heals soon enough. Without the option they wait for their leases, as
+// after [Cell.Crash].
 func (c *Cell) Kill(i int) {
 	c.tb.Helper()
 	n := c.down(i)
@@ -24,17 +24,19 @@ func (c *Cell) Kill(i int) {
 // KillClient is [Cell.Kill] for a Client that [Cell.Dial] or [Cell.DialWith] has returned.
 func (c *Cell) KillClient(client *chubby.Client) {
 	c.tb.Helper()
-	c.endDialled(client, hook.Killed)
+	c.endDialledClient(client, hook.Killed)
 }
 
 // CrashClient ends a dialled Client like a power cut. Its sessions wait for their leases, also with
 // DialOptions.ReleaseOnCrash.
 func (c *Cell) CrashClient(client *chubby.Client) {
 	c.tb.Helper()
-	c.endDialled(client, hook.PoweredOff)
+	c.endDialledClient(client, hook.PoweredOff)
 }
 
-func (c *Cell) endDialled(client *chubby.Client, how hook.Death) {
+// endDialledClient ends the process of a dialled Client. It fails the test for the Client of a
+// node.
+func (c *Cell) endDialledClient(client *chubby.Client, how hook.Death) {
 	c.tb.Helper()
 	for _, n := range c.Nodes() {
 		if n.Client == client {
@@ -59,7 +61,8 @@ func (c *Cell) endProcess(client *chubby.Client, how hook.Death) {
 	}
 }
 
-func (c *Cell) noteNetwork(client *chubby.Client, network chubby.Network) {
+// recordNetwork remembers the Network of a Client, for endProcess.
+func (c *Cell) recordNetwork(client *chubby.Client, network chubby.Network) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.networks == nil {

@@ -8,13 +8,15 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// The name by which nodes with Expect find each other, like a headless Service of Kubernetes.
+// replicasName is the host name by which nodes with Expect find each other, like a headless Service
+// of Kubernetes.
 const (
 	replicasName = "replicas"
 	replicasAddr = replicasName + ":1"
 )
 
-// makeReplica turns o into the options of a replica without a disk, and adds s to the name.
+// makeReplica turns o into the options of a replica without a disk, and adds s to the hosts that
+// replicasName resolves to.
 func (c *Cell) makeReplica(s *seat, o *chubby.Options) {
 	o.Peers = nil
 	o.Join = []string{replicasAddr}
@@ -27,8 +29,8 @@ func (c *Cell) makeReplica(s *seat, o *chubby.Options) {
 	c.publishReplicas(s)
 }
 
-// publishReplicas lets the name stand for the replicas that run, and for starting if that is not
-// nil. The caller holds mu.
+// publishReplicas makes replicasName resolve to the running replicas, and to starting if that is
+// not nil. The caller holds c.mu.
 func (c *Cell) publishReplicas(starting *seat) {
 	var hosts []string
 	for _, s := range c.mu.seats {
@@ -39,8 +41,9 @@ func (c *Cell) publishReplicas(starting *seat) {
 	c.net.Name(replicasName, hosts...)
 }
 
-// endedAsReplica reports whether err is a fault after which a replica without a disk starts again.
-func endedAsReplica(err error) bool {
+// isReplicaRestartFault reports whether err is a fault after which a replica without a disk starts
+// again.
+func isReplicaRestartFault(err error) bool {
 	return errors.Is(err, chubby.ErrNoQuorum) || errors.Is(err, chubby.ErrWrongCell)
 }
 

@@ -9,7 +9,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// A cell with Expect keeps its contents through a rolling restart, and loses them with its majority.
+// A cell with Expect keeps its contents through a rolling restart, and loses them with its
+// majority.
 func TestReplicasWithoutDisks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()

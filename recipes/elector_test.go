@@ -23,7 +23,8 @@ func leads(electors []*recipes.Elector) (list []int) {
 	return list
 }
 
-// One of three leads; when it is closed the next does at once, and when its process dies, after its lease.
+// One of three leads; when it is closed the next does at once, and when its process dies, after its
+// lease.
 func TestElector(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()

@@ -12,7 +12,8 @@ import (
 	"github.com/chubbygo/chubby/recipes"
 )
 
-// Three schedulers whose clocks are apart by any part of the interval run a job once in each interval, also when one of them dies.
+// Three schedulers whose clocks are apart by any part of the interval run a job once in each
+// interval, also when one of them dies.
 func TestLocker(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
@@ -98,7 +99,8 @@ func TestLockerArguments(t *testing.T) {
 	})
 }
 
-// A job that is due while the cell has no majority is left out, and does not begin when the cell is back. The next run is another one.
+// A job that is due while the cell has no majority is left out, and does not begin when the cell is
+// back. The next run is another one.
 func TestLockerInOutage(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
@@ -121,7 +123,8 @@ func TestLockerInOutage(t *testing.T) {
 	})
 }
 
-// A run that fails does not count, also if it failed because the lock was lost. One that succeeds does.
+// A run that fails does not count, also if it failed because the lock was lost. One that succeeds
+// does.
 func TestLockerRun(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()

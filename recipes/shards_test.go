@@ -61,7 +61,8 @@ func (f *floor) runs() int {
 	return f.mu.runs
 }
 
-// settled wants every part to be worked on by the instance that Owners names, and returns how many each one has.
+// settled wants every part to be worked on by the instance that Owners names, and returns how many
+// each one has.
 func (f *floor) settled(s *recipes.Shards, parts int) map[string]int {
 	f.t.Helper()
 	return f.settledBut(s, parts, "")
@@ -106,8 +107,9 @@ func even(t *testing.T, counts map[string]int, instances, parts int) {
 	}
 }
 
-// A hundred instances share a thousand parts. They stop and start, and a third of them dies or is cut off with the node that they
-// stand on. No part is ever worked on twice, and each is worked on again a lease after the last fault.
+// A hundred instances share a thousand parts. They stop and start, and a third of them dies or is
+// cut off with the node that they stand on. No part is ever worked on twice, and each is worked on
+// again a lease after the last fault.
 func TestShards(t *testing.T) {
 	const instances, parts = 100, 1000
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
@@ -192,7 +194,8 @@ func TestShards(t *testing.T) {
 	}, noGrace)
 }
 
-// An error of the function gives all parts to others, and Run returns it; a function that is done early is not called again.
+// An error of the function gives all parts to others, and Run returns it; a function that is done
+// early is not called again.
 func TestShardsFunction(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()

@@ -51,7 +51,8 @@ func TestWatcher(t *testing.T) {
 	wantErr(t, err, chubby.ErrBadOptions)
 }
 
-// An Update while the cell is away returns soon, since programs stand still meanwhile, and is told when the cell is back.
+// An Update while the cell is away returns soon, since programs stand still meanwhile, and is told
+// when the cell is back.
 func TestWatcherInOutage(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
@@ -101,7 +102,8 @@ func TestWatcherRefused(t *testing.T) {
 	})
 }
 
-// A program that starts before the cell has a majority does not hang with its Watcher, and hears of everything later.
+// A program that starts before the cell has a majority does not hang with its Watcher, and hears of
+// everything later.
 func TestWatcherBeforeCell(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()

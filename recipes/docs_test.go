@@ -28,7 +28,7 @@ import (
 	"github.com/chubbygo/chubby/recipes"
 )
 
-// What stands between here and the next line of this kind is the code of docs/recipes.md, word for word.
+// The code from here to the next comment of this kind is that of docs/recipes.md, word for word.
 
 func nightly(ctx context.Context, node *chubby.Node, report func(context.Context) error) error {
 	jobs, err := recipes.NewLocker[*chubby.Lock](node.Client, "/jobs", 20*time.Hour)
@@ -267,11 +267,12 @@ func charge(ctx context.Context, db *sql.DB, guard *sqlfence.Guard, l *chubby.Le
 
 // What stands above is the code of docs/recipes.md.
 
-// Every function here is on the page, and every block of the page here, so all of them compile and are run.
+// Every function here is on the page, and every block of the page here, so all of them compile and
+// are run.
 func TestRecipesPage(t *testing.T) {
 	page, err := os.ReadFile(filepath.Join("..", "docs", "recipes.md"))
 	must(t, err)
-	own, err := os.ReadFile("wishes_test.go")
+	own, err := os.ReadFile("docs_test.go")
 	must(t, err)
 	_, own, _ = bytes.Cut(own, []byte("word for word.\n"))
 	own, _, _ = bytes.Cut(own, []byte("\n// What stands above"))

@@ -23,7 +23,8 @@ import (
 	"github.com/chubbygo/chubby/recipes"
 )
 
-// The tests of this file hold each function of docs/recipes.md to its promise while something fails.
+// The tests of this file hold each function of docs/recipes.md to its promise while something
+// fails.
 
 type work = func(context.Context) error
 
@@ -277,7 +278,8 @@ var rememberingRecipes = []struct {
 	},
 }
 
-// A recipe that remembers does so in a cell with disks. Without disks it forgets, and the page says so.
+// A recipe that remembers does so in a cell with disks. Without disks it forgets, and the page says
+// so.
 func TestPromiseOfMemory(t *testing.T) {
 	for _, r := range rememberingRecipes {
 		t.Run(r.name, func(t *testing.T) {
@@ -325,7 +327,8 @@ func TestPromiseOfOnceDuringTheWork(t *testing.T) {
 	}
 }
 
-// After the mishap another process leads. It is named, and what the old leader sends late is refused.
+// After the mishap another process leads. It is named, and what the old leader sends late is
+// refused.
 func TestPromiseOfFencing(t *testing.T) {
 	wantMark(t, "guarded", false)
 	wantMark(t, "charge", false)
