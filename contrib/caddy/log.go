@@ -7,70 +7,77 @@ import (
 	"sync"
 )
 
-// journal is where the cell's client logs to: the logs of the newest configuration. The client outlives the one that opened it,
-// and whose files are closed then.
-type journal struct {
-	mu   sync.Mutex
-	uses []use // the newest last
+// logTargets has the log handler of each Caddy configuration that uses the cell's client. The
+// client logs to the newest handler, because it outlives the configuration that opened it and that
+// configuration's log files.
+type logTargets struct {
+	mu      sync.Mutex
+	targets []logTarget // the newest target is the last
 }
 
-type use struct {
-	by      *Storage
+type logTarget struct {
+	owner   *Storage
 	handler slog.Handler
 }
 
-// add has the handler of s take what is logged from now on.
-func (j *journal) add(s *Storage, h slog.Handler) {
+// addTarget makes h, the handler of s, receive all further log records.
+func (j *logTargets) addTarget(s *Storage, h slog.Handler) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.uses = append(j.without(s), use{s, h})
+	j.targets = append(j.targetsWithout(s), logTarget{s, h})
 }
 
-// remove takes the handler of s away. The last one stays for what is logged at the end.
-func (j *journal) remove(s *Storage) {
+// removeTarget removes the handler of s, unless it is the only one. That handler stays for the
+// records that the client logs while it closes.
+func (j *logTargets) removeTarget(s *Storage) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if rest := j.without(s); len(rest) > 0 {
-		j.uses = rest
+	if rest := j.targetsWithout(s); len(rest) > 0 {
+		j.targets = rest
 	}
 }
 
-func (j *journal) without(s *Storage) []use {
-	return slices.DeleteFunc(slices.Clone(j.uses), func(u use) bool { return u.by == s })
+func (j *logTargets) targetsWithout(s *Storage) []logTarget {
+	return slices.DeleteFunc(slices.Clone(j.targets), func(u logTarget) bool { return u.owner == s })
 }
 
-func (j *journal) newest() slog.Handler {
+func (j *logTargets) newestHandler() slog.Handler {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.uses[len(j.uses)-1].handler
+	return j.targets[len(j.targets)-1].handler
 }
 
-// follower is a handler that passes on to the newest one, with what was added to it by With and WithGroup.
-type follower struct {
-	*journal
-	add []func(slog.Handler) slog.Handler
+// forwardingHandler is a slog.Handler that passes records to the newest log target, with the
+// attributes and groups that were added by WithAttrs and WithGroup.
+type forwardingHandler struct {
+	*logTargets
+	wrappers []func(slog.Handler) slog.Handler
 }
 
-func (f follower) handler() slog.Handler {
-	h := f.newest()
-	for _, add := range f.add {
-		h = add(h)
+func (f forwardingHandler) buildHandler() slog.Handler {
+	h := f.newestHandler()
+	for _, wrap := range f.wrappers {
+		h = wrap(h)
 	}
 	return h
 }
 
-func (f follower) Enabled(ctx context.Context, l slog.Level) bool { return f.newest().Enabled(ctx, l) }
-
-func (f follower) Handle(ctx context.Context, r slog.Record) error { return f.handler().Handle(ctx, r) }
-
-func (f follower) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return f.with(func(h slog.Handler) slog.Handler { return h.WithAttrs(attrs) })
+func (f forwardingHandler) Enabled(ctx context.Context, l slog.Level) bool {
+	return f.newestHandler().Enabled(ctx, l)
 }
 
-func (f follower) WithGroup(name string) slog.Handler {
-	return f.with(func(h slog.Handler) slog.Handler { return h.WithGroup(name) })
+func (f forwardingHandler) Handle(ctx context.Context, r slog.Record) error {
+	return f.buildHandler().Handle(ctx, r)
 }
 
-func (f follower) with(add func(slog.Handler) slog.Handler) slog.Handler {
-	return follower{f.journal, append(slices.Clip(f.add), add)}
+func (f forwardingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return f.withWrapper(func(h slog.Handler) slog.Handler { return h.WithAttrs(attrs) })
+}
+
+func (f forwardingHandler) WithGroup(name string) slog.Handler {
+	return f.withWrapper(func(h slog.Handler) slog.Handler { return h.WithGroup(name) })
+}
+
+func (f forwardingHandler) withWrapper(wrap func(slog.Handler) slog.Handler) slog.Handler {
+	return forwardingHandler{f.logTargets, append(slices.Clip(f.wrappers), wrap)}
 }

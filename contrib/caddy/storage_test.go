@@ -24,7 +24,8 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// Three configurations are loaded in turn, as by `caddy reload`: the node stays the same, and goes with the last one.
+// Three configurations are loaded in turn, as by `caddy reload`: the node stays the same, and goes
+// with the last one.
 func TestReload(t *testing.T) {
 	t.Setenv("XDG_DATA_HOME", t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
@@ -39,20 +40,20 @@ func TestReload(t *testing.T) {
 		if err := load(i, dir); err != nil {
 			t.Fatalf("configuration %d: %v", i, err)
 		}
-		if n, there := pool.References(place); !there || n != 1 {
+		if n, there := clientPool.References(poolKey); !there || n != 1 {
 			t.Errorf("configuration %d: %d uses", i, n)
 		}
 	}
 	if err := load(3, dir+"2"); err == nil || !strings.Contains(err.Error(), "restart") {
 		t.Errorf("another directory: %v", err)
 	}
-	if n, there := pool.References(place); !there || n != 1 {
+	if n, there := clientPool.References(poolKey); !there || n != 1 {
 		t.Errorf("after a refused configuration: %d uses", n)
 	}
 	if err := caddy.Stop(); err != nil {
 		t.Fatal(err)
 	}
-	if _, there := pool.References(place); there {
+	if _, there := clientPool.References(poolKey); there {
 		t.Error("the node is still open")
 	}
 
@@ -101,7 +102,8 @@ func (p page) Close() error {
 	return nil
 }
 
-// After a reload the node logs to where the new configuration says, and after one that is refused to where it did before.
+// After a reload the node logs to where the new configuration says, and after one that is refused
+// to where it did before.
 func TestReloadLog(t *testing.T) {
 	t.Setenv("XDG_DATA_HOME", t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
@@ -126,8 +128,8 @@ func TestReloadLog(t *testing.T) {
 	}
 	// logs logs as the node does.
 	logs := func(text string) {
-		pool.Range(func(_, v any) bool {
-			slog.New(follower{journal: v.(*shared).log}).With("a", "b").Info(text)
+		clientPool.Range(func(_, v any) bool {
+			slog.New(forwardingHandler{logTargets: v.(*sharedClient).log}).With("a", "b").Info(text)
 			return true
 		})
 	}
@@ -149,12 +151,13 @@ func TestReloadLog(t *testing.T) {
 	told("second", "under the second again")
 }
 
-// A Caddy that dials a cell starts although nobody answers, and has its certificates when somebody does.
+// A Caddy that dials a cell starts although nobody answers, and has its certificates when somebody
+// does.
 func TestCellComesLater(t *testing.T) {
 	t.Setenv("XDG_DATA_HOME", t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	defer func(d time.Duration) { dialTime = d }(dialTime)
-	dialTime = 100 * time.Millisecond
+	defer func(d time.Duration) { dialTimeout = d }(dialTimeout)
+	dialTimeout = 100 * time.Millisecond
 	port, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -188,7 +191,8 @@ func TestCellComesLater(t *testing.T) {
 	}
 }
 
-// A fault of the disk stops the cell's node in Caddy, which goes on. When the disk is well, certificates can be stored again.
+// A fault of the disk stops the cell's node in Caddy, which goes on. When the disk is well,
+// certificates can be stored again.
 func TestNodeIsOpenedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var broken atomic.Bool
@@ -202,8 +206,8 @@ func TestNodeIsOpenedAgain(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		l := newLate()
-		end := l.keep(n, o)
+		l := newWaitingStorage()
+		end := l.superviseNode(n, o)
 		store := func() error { return l.Store(t.Context(), "a", []byte("x")) }
 		if err := store(); err != nil {
 			t.Fatal(err)
@@ -258,7 +262,7 @@ func TestCaddyfile(t *testing.T) {
 			t.Errorf("%q: %v, want %q", text, err, want)
 		}
 	}
-	if got, err := read("chubby"); err != nil || !got.empty() {
+	if got, err := read("chubby"); err != nil || !got.isEmpty() {
 		t.Errorf("no options: %+v, %v", got, err)
 	}
 }

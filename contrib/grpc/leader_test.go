@@ -23,7 +23,8 @@ import (
 
 const orders = "/orders/leader"
 
-// resource is what the leader writes to. It refuses a leader that was replaced, and counts how often each order was made.
+// resource is what the leader writes to. It refuses a leader that was replaced, and counts how
+// often each order was made.
 type resource struct {
 	healthpb.UnimplementedHealthServer
 	mu    sync.Mutex
@@ -92,8 +93,8 @@ func (r *replica) resign() {
 	<-r.ended
 }
 
-// All servers are restarted, one after the other and the leader each time, while clients go on. No call fails, each order is made
-// once, and no leader writes after its successor.
+// All servers are restarted, one after the other and the leader each time, while clients go on. No
+// call fails, each order is made once, and no leader writes after its successor.
 func TestLeaderRollingRestart(t *testing.T) {
 	cell := chubbytest.NewCell(t, 3)
 	cell.Leader()

@@ -9,10 +9,11 @@ import (
 	"github.com/chubbygo/chubby/internal/frontend/serving"
 )
 
-// The metadata with which a client marks a call. Anybody can make up a mark, so it can only have a
-// call refused. The mark has no session: a call that waits is marked before its leader is elected.
+// These metadata keys are the mark of a call: they say which leadership the call is meant for. Any
+// client can forge a mark, so its only possible effect is that the call is refused. The mark has no
+// session, because a call that waits is marked before its leader is elected.
 const (
-	generationKey = "chubby-leader" // a server whose own leadership is older was replaced
+	generationKey = "chubby-leader" // a server with an older generation refuses the call
 	cellKey       = "chubby-cell-bin"
 	pathKey       = "chubby-path-bin"
 
@@ -20,7 +21,8 @@ const (
 	refusedKey = "chubby-refused"
 )
 
-// writeMark replaces a mark that a server has copied from its own caller.
+// writeMark puts want into the outgoing metadata. It replaces any mark that a server has copied
+// from its own caller.
 func writeMark(ctx context.Context, want serving.Want) context.Context {
 	md, ok := metadata.FromOutgoingContext(ctx)
 	if !ok {

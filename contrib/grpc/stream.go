@@ -18,11 +18,11 @@ import (
 // serveStream calls handle for a stream that has entered t.
 //
 // RecvMsg and SendMsg ignore the handler's context, and gRPC interrupts them only when the
-// interceptors have returned. So handle runs in a goroutine, and serveStream returns without it if
-// it waits for the client when the term is over. Lead waits for that goroutine.
+// interceptors have returned. So handle runs in a goroutine. If handle is waiting for the client
+// when the term is over, serveStream returns without it. Lead waits for that goroutine.
 func serveStream(t *serving.Term, s grpc.ServerStream, handle func(grpc.ServerStream) error) error {
 	ctx, release := t.Context(s.Context())
-	led := &serverStream{ServerStream: s, ctx: ctx, term: t}
+	termStream := &serverStream{ServerStream: s, ctx: ctx, term: t}
 	var result struct {
 		err      error
 		panicked any
@@ -34,18 +34,20 @@ func serveStream(t *serving.Term, s grpc.ServerStream, handle func(grpc.ServerSt
 		defer close(returned)
 		defer func() {
 			result.panicked = recover()
-			if result.panicked != nil { // the stack does not go with the value
+			if result.panicked != nil { // the repeated panic below loses this stack
 				grpclog.Errorf("chubbygrpc: panic in the handler of a stream: %v\n%s", result.panicked, debug.Stack())
 			}
 		}()
-		result.err = status.Error(codes.Internal, "the handler has not returned") // after runtime.Goexit
-		result.err = handle(led)
+		// This error remains if the handler calls runtime.Goexit.
+		result.err = status.Error(codes.Internal, "the handler has not returned")
+		result.err = handle(termStream)
 	}()
 	select {
 	case <-returned:
 	case <-t.Over.Done():
-		if led.transfers.Load() > 0 { // a later transfer sees that the term is over, and does not begin
-			return led.checkTerm()
+		// A later RecvMsg or SendMsg sees that the term is over, and does not block.
+		if termStream.transfers.Load() > 0 {
+			return termStream.checkTerm()
 		}
 		<-returned
 	}
@@ -60,7 +62,7 @@ type serverStream struct {
 	grpc.ServerStream
 	ctx       context.Context
 	term      *serving.Term
-	transfers atomic.Int32 // calls of RecvMsg and SendMsg that run
+	transfers atomic.Int32 // the number of RecvMsg and SendMsg calls in progress
 }
 
 func (s *serverStream) Context() context.Context { return s.ctx }
@@ -72,7 +74,7 @@ func (s *serverStream) checkTerm() error {
 	return nil
 }
 
-func (s *serverStream) transfer(op func(any) error, m any) error {
+func (s *serverStream) transferMessage(op func(any) error, m any) error {
 	s.transfers.Add(1)
 	defer s.transfers.Add(-1)
 	if err := s.checkTerm(); err != nil {
@@ -81,10 +83,10 @@ func (s *serverStream) transfer(op func(any) error, m any) error {
 	return op(m)
 }
 
-func (s *serverStream) SendMsg(m any) error { return s.transfer(s.ServerStream.SendMsg, m) }
+func (s *serverStream) SendMsg(m any) error { return s.transferMessage(s.ServerStream.SendMsg, m) }
 
 func (s *serverStream) RecvMsg(m any) error {
-	err := s.transfer(s.ServerStream.RecvMsg, m)
+	err := s.transferMessage(s.ServerStream.RecvMsg, m)
 	if over := s.checkTerm(); over != nil {
 		return over
 	}
@@ -111,7 +113,7 @@ func (s *clientStream) Header() (metadata.MD, error) {
 
 func (s *clientStream) SendMsg(m any) error {
 	if s.leader.Replaced.Err() != nil {
-		return io.EOF // as gRPC says of a stream that has ended: RecvMsg tells why
+		return io.EOF // gRPC's error for an ended stream; RecvMsg returns the reason
 	}
 	defer s.leader.AfterReplaced(serving.Silence, s.abandon)()
 	return s.ClientStream.SendMsg(m)

@@ -12,22 +12,29 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// file is a register for trials, with both nodes on one machine. It is a bolt database, which locks and flushes on every system.
+// fileRegister is a register for trials with both nodes on one machine. It is a bolt database,
+// because bolt locks and syncs its file on every system.
 //
-// Over a network those locks may not hold. So the file remembers on which machine it was made, and other machines refuse it.
-type file struct{ path, host string }
+// File locks may not work on a network file system. So the file records the machine that created
+// it, and other machines refuse it.
+type fileRegister struct{ path, host string }
 
-var bucket, hostKey, versionKey, valueKey = []byte("witness"), []byte("host"), []byte("version"), []byte("value")
+var (
+	bucketName = []byte("witness")
+	hostKey    = []byte("host")
+	versionKey = []byte("version")
+	valueKey   = []byte("value")
+)
 
 func openFile(path string) (Register, error) {
 	host, err := os.Hostname()
 	if err != nil {
 		return nil, err
 	}
-	f := &file{path, host}
-	err = f.do(context.Background(), func(db *bbolt.DB) error {
+	f := &fileRegister{path, host}
+	err = f.withDatabase(context.Background(), func(db *bbolt.DB) error {
 		return db.Update(func(tx *bbolt.Tx) error {
-			b, err := tx.CreateBucketIfNotExists(bucket)
+			b, err := tx.CreateBucketIfNotExists(bucketName)
 			if err != nil || b.Get(hostKey) != nil {
 				return err
 			}
@@ -41,15 +48,17 @@ func openFile(path string) (Register, error) {
 	return f, err
 }
 
-func (f *file) String() string { return "file://" + f.path }
+func (f *fileRegister) String() string { return "file://" + f.path }
 
-// do opens the database, which nobody else can meanwhile.
-func (f *file) do(ctx context.Context, work func(*bbolt.DB) error) error {
+// withDatabase opens the database exclusively, calls work, and closes the database. It waits while
+// the file is open elsewhere.
+func (f *fileRegister) withDatabase(ctx context.Context, work func(*bbolt.DB) error) error {
 	for {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		db, err := bbolt.Open(f.path, 0o600, &bbolt.Options{Timeout: 1}) // bolt itself would look again after 50 ms only
+		// Poll here, because bolt retries its file lock only every 50 ms.
+		db, err := bbolt.Open(f.path, 0o600, &bbolt.Options{Timeout: 1})
 		if err == nil {
 			return errors.Join(work(db), db.Close())
 		}
@@ -63,23 +72,24 @@ func (f *file) do(ctx context.Context, work func(*bbolt.DB) error) error {
 	}
 }
 
-// ours returns the bucket of a transaction, if the file was made on this machine.
-func (f *file) ours(tx *bbolt.Tx) (*bbolt.Bucket, error) {
-	b := tx.Bucket(bucket)
+// openBucket returns the register's bucket. It fails if the file was created on another machine.
+func (f *fileRegister) openBucket(tx *bbolt.Tx) (*bbolt.Bucket, error) {
+	b := tx.Bucket(bucketName)
 	if b == nil {
 		return nil, fmt.Errorf("%v is no register; name another file", f)
 	}
 	if host := string(b.Get(hostKey)); host != f.host {
-		return nil, fmt.Errorf("%v was made on the machine %q; a file is only for trials on one machine, so use s3 or kubernetes", f, host)
+		return nil, fmt.Errorf("%v was made on the machine %q; "+
+			"a file is only for trials on one machine, so use s3 or kubernetes", f, host)
 	}
 	return b, nil
 }
 
 // Load returns the value. Its version is a number that grows with each write.
-func (f *file) Load(ctx context.Context) (value []byte, version string, err error) {
-	err = f.do(ctx, func(db *bbolt.DB) error {
+func (f *fileRegister) Load(ctx context.Context) (value []byte, version string, err error) {
+	err = f.withDatabase(ctx, func(db *bbolt.DB) error {
 		return db.View(func(tx *bbolt.Tx) error {
-			b, err := f.ours(tx)
+			b, err := f.openBucket(tx)
 			if err == nil {
 				value, version = append(value, b.Get(valueKey)...), string(b.Get(versionKey))
 			}
@@ -90,10 +100,10 @@ func (f *file) Load(ctx context.Context) (value []byte, version string, err erro
 }
 
 // Swap replaces the value if it still has this version.
-func (f *file) Swap(ctx context.Context, version string, value []byte) error {
-	return f.do(ctx, func(db *bbolt.DB) error {
+func (f *fileRegister) Swap(ctx context.Context, version string, value []byte) error {
+	return f.withDatabase(ctx, func(db *bbolt.DB) error {
 		return db.Update(func(tx *bbolt.Tx) error {
-			b, err := f.ours(tx)
+			b, err := f.openBucket(tx)
 			if err != nil {
 				return err
 			}

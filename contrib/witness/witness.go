@@ -2,16 +2,18 @@
 //
 //	s3://BUCKET/KEY?region=eu-central-1                     an object in Amazon S3
 //	s3://BUCKET/KEY?endpoint=https://minio.example.com:9000 or in a store with its protocol
-//	kubernetes://NAMESPACE/NAME                             a ConfigMap, in the cluster to which this pod belongs
+//	kubernetes://NAMESPACE/NAME                             a ConfigMap in this pod's cluster
 //	file:///tmp/witness                                     a file, to try two nodes on one machine
 //
-// An s3 URL also takes encryption=AES256, or encryption=aws:kms and kms-key=ID, for a bucket whose policy
-// demands that. Credentials come from the environment or from a credential_process: see [s3witness.Options].
+// An s3 URL also takes encryption=AES256, or encryption=aws:kms and kms-key=ID, for a bucket whose
+// policy demands that. Credentials come from the environment or from a credential_process: see
+// [s3witness.Options].
 //
-// The packages below this one have the registers for programs, with all their options, and one more for SQL databases.
+// The packages below this one have the registers for programs, with all their options, and one more
+// for SQL databases.
 //
-// Any other store that compares and replaces in one step will do. This is a register in Google Cloud Storage, with its client library
-// cloud.google.com/go/storage:
+// Any other store that compares and replaces in one step will do. This is a register in Google
+// Cloud Storage, with its client library cloud.google.com/go/storage:
 //
 //	type object struct{ *storage.ObjectHandle }
 //
@@ -30,7 +32,8 @@
 //
 //	func (o object) Swap(ctx context.Context, version string, value []byte) error {
 //		generation, _ := strconv.ParseInt(version, 10, 64)
-//		w := o.If(storage.Conditions{GenerationMatch: generation, DoesNotExist: version == ""}).NewWriter(ctx)
+//		unchanged := storage.Conditions{GenerationMatch: generation, DoesNotExist: version == ""}
+//		w := o.If(unchanged).NewWriter(ctx)
 //		if _, err := w.Write(value); err != nil {
 //			return err
 //		}
@@ -59,46 +62,53 @@ type Register interface {
 	String() string
 }
 
-// others are what people may want to use, and what to do then.
-var others = map[string]string{
-	"postgres":   needsDriver,
-	"postgresql": needsDriver,
-	"mysql":      needsDriver,
-	"mariadb":    needsDriver,
-	"sqlite":     needsDriver,
-	"sqlite3":    needsDriver,
-	"gs":         needsProgram,
-	"gcs":        needsProgram,
-	"azblob":     needsProgram,
-	"http":       "write the bucket and the key as s3://BUCKET/KEY, and the address behind them: ?endpoint=https://minio.example.com:9000",
-	"https":      "write the bucket and the key as s3://BUCKET/KEY, and the address behind them: ?endpoint=https://minio.example.com:9000",
+// unsupportedSchemes has advice for each URL scheme that users may try and that Open does not
+// support.
+var unsupportedSchemes = map[string]string{
+	"postgres":   adviceNeedsDriver,
+	"postgresql": adviceNeedsDriver,
+	"mysql":      adviceNeedsDriver,
+	"mariadb":    adviceNeedsDriver,
+	"sqlite":     adviceNeedsDriver,
+	"sqlite3":    adviceNeedsDriver,
+	"gs":         adviceNeedsProgram,
+	"gcs":        adviceNeedsProgram,
+	"azblob":     adviceNeedsProgram,
+	"http":       adviceUseEndpoint,
+	"https":      adviceUseEndpoint,
 }
 
 const (
-	needsDriver  = "this program has no drivers for databases; write one that calls chubby.Open with a register of contrib/witness/sqlwitness"
-	needsProgram = "this needs a program of your own, which calls chubby.Open with a register of two methods; the documentation of contrib/witness has one"
+	adviceNeedsDriver = "this program has no drivers for databases; " +
+		"write one that calls chubby.Open with a register of contrib/witness/sqlwitness"
+	adviceNeedsProgram = "this needs a program of your own, which calls chubby.Open with a register of two methods; " +
+		"the documentation of contrib/witness has one"
+	adviceUseEndpoint = "write the bucket and the key as s3://BUCKET/KEY, " +
+		"and the address behind them: ?endpoint=https://minio.example.com:9000"
 )
 
-var errForm = errors.New("use s3://BUCKET/KEY?region=REGION or kubernetes://NAMESPACE/NAME")
+var errBadURL = errors.New("use s3://BUCKET/KEY?region=REGION or kubernetes://NAMESPACE/NAME")
 
 // Open returns the register at a URL. It connects to nothing, and creates nothing but a file.
 //
-// Secrets have no place in the URL, which other users of the machine can see: Open refuses it then. Its errors never repeat the URL.
+// Secrets have no place in the URL, which other users of the machine can see: Open refuses it then.
+// Its errors never repeat the URL.
 func Open(text string) (Register, error) {
-	r, err := open(strings.TrimSpace(text))
+	r, err := openURL(strings.TrimSpace(text))
 	if err != nil {
 		return nil, fmt.Errorf("witness: %w", err)
 	}
 	return r, nil
 }
 
-func open(text string) (Register, error) {
+func openURL(text string) (Register, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Opaque != "" {
-		return nil, errForm
+		return nil, errBadURL
 	}
 	if u.User != nil {
-		return nil, errors.New("keep user and password out of the URL; S3 takes them from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+		return nil, errors.New("keep user and password out of the URL; " +
+			"S3 takes them from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
 	if u.Fragment != "" {
 		return nil, errors.New("write # as %23")
@@ -107,10 +117,11 @@ func open(text string) (Register, error) {
 	if err != nil {
 		return nil, errors.New("write what follows the question mark as name=value, with & between two")
 	}
-	takes := func(names ...string) error {
+	allowSettings := func(names ...string) error {
 		for name, values := range query {
 			if !slices.Contains(names, name) || len(values) > 1 {
-				return fmt.Errorf("there is no setting %q here, or it stands there twice; %s", name, known(names))
+				return fmt.Errorf("there is no setting %q here, or it stands there twice; %s",
+					name, settingsAdvice(names))
 			}
 		}
 		return nil
@@ -118,13 +129,13 @@ func open(text string) (Register, error) {
 	path := strings.TrimSuffix(strings.TrimPrefix(u.Path, "/"), "/")
 	switch u.Scheme {
 	case "s3":
-		if err := takes("region", "endpoint", "encryption", "kms-key"); err != nil {
+		if err := allowSettings("region", "endpoint", "encryption", "kms-key"); err != nil {
 			return nil, err
 		}
 		if u.Host == "" || path == "" {
 			return nil, errors.New("name a bucket and an object in it: s3://BUCKET/KEY")
 		}
-		return named(s3witness.New(s3witness.Options{
+		return asRegister(s3witness.New(s3witness.Options{
 			Bucket:     u.Host,
 			Key:        path,
 			Region:     query.Get("region"),
@@ -133,17 +144,22 @@ func open(text string) (Register, error) {
 			KMSKey:     query.Get("kms-key"),
 		}))
 	case "kubernetes", "k8s":
-		if err := takes("server", "token-file", "ca-file"); err != nil {
+		if err := allowSettings("server", "token-file", "ca-file"); err != nil {
 			return nil, err
 		}
 		if path == "" {
-			return nil, errors.New("name a ConfigMap: kubernetes://NAMESPACE/NAME, or kubernetes:///NAME in the pod's own namespace")
+			return nil, errors.New("name a ConfigMap: kubernetes://NAMESPACE/NAME, " +
+				"or kubernetes:///NAME in the pod's own namespace")
 		}
-		return named(kubewitness.New(kubewitness.Options{
-			Namespace: u.Host, Name: path, Server: query.Get("server"), TokenFile: query.Get("token-file"), CAFile: query.Get("ca-file"),
+		return asRegister(kubewitness.New(kubewitness.Options{
+			Namespace: u.Host,
+			Name:      path,
+			Server:    query.Get("server"),
+			TokenFile: query.Get("token-file"),
+			CAFile:    query.Get("ca-file"),
 		}))
 	case "file":
-		if err := takes(); err != nil {
+		if err := allowSettings(); err != nil {
 			return nil, err
 		}
 		if u.Host != "" || path == "" {
@@ -151,21 +167,22 @@ func open(text string) (Register, error) {
 		}
 		return openFile(u.Path)
 	}
-	if cure := others[u.Scheme]; cure != "" {
-		return nil, fmt.Errorf("%s: %s", u.Scheme, cure)
+	if advice := unsupportedSchemes[u.Scheme]; advice != "" {
+		return nil, fmt.Errorf("%s: %s", u.Scheme, advice)
 	}
-	return nil, errForm
+	return nil, errBadURL
 }
 
-func known(names []string) string {
+func settingsAdvice(names []string) string {
 	if len(names) == 0 {
 		return "leave it out"
 	}
 	return "use " + strings.Join(names, ", ")
 }
 
-// named keeps a nil pointer from becoming a register.
-func named[R Register](r R, err error) (Register, error) {
+// asRegister converts the result of a constructor. After an error it returns a nil Register, and
+// not a Register that holds a nil pointer.
+func asRegister[R Register](r R, err error) (Register, error) {
 	if err != nil {
 		return nil, err
 	}

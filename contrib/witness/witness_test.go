@@ -54,7 +54,7 @@ func TestFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = db.Update(func(tx *bbolt.Tx) error { return tx.Bucket(bucket).Put(hostKey, []byte("another")) })
+	err = db.Update(func(tx *bbolt.Tx) error { return tx.Bucket(bucketName).Put(hostKey, []byte("another")) })
 	if err := db.Close(); err != nil {
 		t.Fatal(err)
 	}

@@ -4,16 +4,19 @@
 //	...
 //	node, err := chubby.Open(chubby.Options{Witness: w, ...}) // on both nodes
 //
-// The package makes the ConfigMap itself. The service account of the pods needs a Role with these rules:
+// The package makes the ConfigMap itself. The service account of the pods needs a Role with these
+// rules:
 //
 //	rules:
 //	- {apiGroups: [""], resources: [configmaps], resourceNames: [orders-witness], verbs: [get, update]}
 //	- {apiGroups: [""], resources: [configmaps], verbs: [create]}
 //
-// If you make an empty ConfigMap yourself, the second rule is not needed. Do not let Helm, Argo CD or another program write its data
-// again, and delete the ConfigMap if etcd was restored from a backup: the witness would forget who has the newest writes.
+// If you make an empty ConfigMap yourself, the second rule is not needed. Do not let Helm, Argo CD
+// or another program write its data again, and delete the ConfigMap if etcd was restored from a
+// backup: the witness would forget who has the newest writes.
 //
-// The API server must run on other machines than the two nodes. If it fails together with one of them, the other node cannot go on.
+// The API server must run on other machines than the two nodes. If it fails together with one of
+// them, the other node cannot go on.
 package kubewitness
 
 import (
@@ -37,47 +40,50 @@ import (
 	"github.com/chubbygo/chubby/contrib/witness/internal/rest"
 )
 
-// account is where Kubernetes puts the files of a pod's service account.
-const account = "/var/run/secrets/kubernetes.io/serviceaccount/"
+// serviceAccountDir is where Kubernetes puts the files of a pod's service account.
+const serviceAccountDir = "/var/run/secrets/kubernetes.io/serviceaccount/"
 
-// Options say which ConfigMap it is. Name is required. In a pod, the defaults of all others are right.
+// Options say which ConfigMap it is. Name is required. In a pod, the defaults of all others are
+// right.
 type Options struct {
 	Name string
 	// Namespace is the namespace of the ConfigMap. The default is the one of the pod.
 	Namespace string
 	// Server is the URL of the API server. The default is the one that the pod belongs to.
 	Server string
-	// TokenFile and CAFile have the token to send, and the authority of the server's certificate. The defaults are the files of
-	// the pod's service account. Both are read again when they are needed, because Kubernetes renews them.
+	// TokenFile and CAFile have the token to send, and the authority of the server's certificate.
+	// The defaults are the files of the pod's service account. Both are read again when they are
+	// needed, because Kubernetes renews them.
 	TokenFile, CAFile string
 	_                 struct{}
 }
 
-// Register is a [github.com/chubbygo/chubby.Witness]. Make one with [New]. Its methods may be called by several goroutines.
+// Register is a [github.com/chubbygo/chubby.Witness]. Make one with [New]. Its methods may be
+// called by several goroutines.
 type Register struct {
-	o      Options
-	client *http.Client
-	seen   *atomic.Pointer[metadata] // of the ConfigMap that was read last
+	opts         Options
+	client       *http.Client
+	lastMetadata *atomic.Pointer[objectMeta] // the ConfigMap's metadata at the last Load
 
-	connectTime time.Duration
+	connectTimeout time.Duration
 }
 
-// name is the form that Kubernetes wants for names.
-var name = regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$`)
+// namePattern matches the names that Kubernetes accepts for objects.
+var namePattern = regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$`)
 
 // New returns the register. It connects to nothing.
 func New(o Options) (*Register, error) {
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
-	o.TokenFile, o.CAFile = cmp.Or(o.TokenFile, account+"token"), cmp.Or(o.CAFile, account+"ca.crt")
-	if !name.MatchString(o.Name) {
+	o.TokenFile, o.CAFile = cmp.Or(o.TokenFile, serviceAccountDir+"token"), cmp.Or(o.CAFile, serviceAccountDir+"ca.crt")
+	if !namePattern.MatchString(o.Name) {
 		bad("Name %q: name a ConfigMap, in small letters, digits, \"-\" and \".\"", o.Name)
 	}
 	if o.Namespace == "" {
-		b, _ := os.ReadFile(account + "namespace") // without it the next check speaks
+		b, _ := os.ReadFile(serviceAccountDir + "namespace") // the next check reports a missing file
 		o.Namespace = strings.TrimSpace(string(b))
 	}
-	if !name.MatchString(o.Namespace) {
+	if !namePattern.MatchString(o.Namespace) {
 		bad("Namespace %q: name the namespace of the ConfigMap", o.Namespace)
 	}
 	if host := os.Getenv("KUBERNETES_SERVICE_HOST"); o.Server == "" && host != "" {
@@ -85,8 +91,10 @@ func New(o Options) (*Register, error) {
 	}
 	switch u, err := url.Parse(o.Server); {
 	case o.Server == "":
-		bad("Server: this process runs in no pod, because KUBERNETES_SERVICE_HOST is not set; set Server, TokenFile and CAFile")
-	case err != nil || u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "": // a secret in it is not shown
+		bad("Server: this process runs in no pod, because KUBERNETES_SERVICE_HOST is not set; " +
+			"set Server, TokenFile and CAFile")
+	case err != nil || u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "":
+		// The message omits the URL, which may contain a secret.
 		bad("Server: use a URL such as https://10.0.0.1:6443, without user, password or question mark")
 	}
 	for _, file := range []string{o.TokenFile, o.CAFile} {
@@ -98,42 +106,44 @@ func New(o Options) (*Register, error) {
 		return nil, fmt.Errorf("kubewitness: %w", err)
 	}
 	o.Server = strings.TrimSuffix(o.Server, "/")
-	r := &Register{o: o, seen: new(atomic.Pointer[metadata]), connectTime: rest.ConnectTime}
+	r := &Register{opts: o, lastMetadata: new(atomic.Pointer[objectMeta]), connectTimeout: rest.ConnectTimeout}
 	t := rest.Transport()
-	t.Proxy, t.DialTLSContext = nil, r.dial
-	r.client = rest.Direct(http.Client{Transport: t})
+	t.Proxy, t.DialTLSContext = nil, r.dialTLS
+	r.client = rest.WithoutRedirects(http.Client{Transport: t})
 	return r, nil
 }
 
-// dial makes a connection to a server that has a certificate of the authority which the file names now.
-func (r *Register) dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	pem, err := os.ReadFile(r.o.CAFile)
+// dialTLS connects to the API server. It reads CAFile for each connection, because Kubernetes
+// renews that file.
+func (r *Register) dialTLS(ctx context.Context, network, addr string) (net.Conn, error) {
+	pem, err := os.ReadFile(r.opts.CAFile)
 	if err != nil {
 		return nil, err
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("%s has no certificate", r.o.CAFile)
+		return nil, fmt.Errorf("%s has no certificate", r.opts.CAFile)
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.connectTime) // net/http limits only handshakes of its own
+	ctx, cancel := context.WithTimeout(ctx, r.connectTimeout) // net/http times only its own handshakes
 	defer cancel()
 	return (&tls.Dialer{Config: &tls.Config{RootCAs: roots}}).DialContext(ctx, network, addr)
 }
 
 // String names the ConfigMap, for logs.
-func (r *Register) String() string { return "kubernetes://" + r.o.Namespace + "/" + r.o.Name }
+func (r *Register) String() string { return "kubernetes://" + r.opts.Namespace + "/" + r.opts.Name }
 
-// configMap is the object, with the fields that are used here.
+// configMap has the fields of a Kubernetes ConfigMap that this package uses.
 type configMap struct {
 	APIVersion string            `json:"apiVersion"`
 	Kind       string            `json:"kind"`
-	Metadata   metadata          `json:"metadata"`
+	Metadata   objectMeta        `json:"metadata"`
 	Data       map[string]string `json:"data,omitempty"`
 	BinaryData map[string][]byte `json:"binaryData"`
 }
 
-// metadata has all that people and controllers can set, because a write replaces the whole object.
-type metadata struct {
+// objectMeta has all the metadata that users and controllers can set. A write replaces the whole
+// object, so it must send these fields back.
+type objectMeta struct {
 	Name            string          `json:"name"`
 	ResourceVersion string          `json:"resourceVersion,omitempty"`
 	Labels          json.RawMessage `json:"labels,omitempty"`
@@ -142,96 +152,98 @@ type metadata struct {
 	Finalizers      json.RawMessage `json:"finalizers,omitempty"`
 }
 
-// key is that of the value in the ConfigMap.
-const key = "witness"
+// valueKey is the key of the register's value in the ConfigMap.
+const valueKey = "witness"
 
 // Load returns what the ConfigMap has, and its resourceVersion.
 func (r *Register) Load(ctx context.Context) (value []byte, version string, err error) {
-	m, err := r.get(ctx)
+	m, err := r.getConfigMap(ctx)
 	if err != nil {
 		return nil, "", err
 	}
-	value, ours := m.BinaryData[key]
-	if !ours && len(m.Data)+len(m.BinaryData) > 0 { // Swap would delete it
+	value, ours := m.BinaryData[valueKey]
+	if !ours && len(m.Data)+len(m.BinaryData) > 0 { // Swap would delete the other data
 		return nil, "", fmt.Errorf("%v has other data; name a ConfigMap that nobody else uses", r)
 	}
-	r.seen.Store(&m.Metadata)
+	r.lastMetadata.Store(&m.Metadata)
 	return value, m.Metadata.ResourceVersion, nil
 }
 
-// Swap replaces the value if the ConfigMap still has this resourceVersion. The ConfigMap keeps its labels,
-// annotations, owners and finalizers.
+// Swap replaces the value if the ConfigMap still has this resourceVersion. The ConfigMap keeps its
+// labels, annotations, owners and finalizers.
 func (r *Register) Swap(ctx context.Context, version string, value []byte) error {
 	meta, err := r.metadataAt(ctx, version)
 	if err != nil {
 		return err
 	}
-	meta.Name, meta.ResourceVersion = r.o.Name, version
+	meta.Name, meta.ResourceVersion = r.opts.Name, version
 	body, err := json.Marshal(configMap{
 		APIVersion: "v1",
 		Kind:       "ConfigMap",
 		Metadata:   meta,
-		BinaryData: map[string][]byte{key: value},
+		BinaryData: map[string][]byte{valueKey: value},
 	})
 	if err != nil {
 		return err
 	}
-	method, path := http.MethodPut, "/"+r.o.Name
+	method, path := http.MethodPut, "/"+r.opts.Name
 	if version == "" {
 		method, path = http.MethodPost, ""
 	}
-	a, err := r.do(ctx, method, path, body)
+	a, err := r.sendRequest(ctx, method, path, body)
 	if err != nil {
 		return err
 	}
 	if a.Status != http.StatusOK && a.Status != http.StatusCreated {
-		return r.refused("write", a)
+		return r.refusalError("write", a)
 	}
-	_, err = r.object(a)
+	_, err = r.decodeConfigMap(a)
 	return err
 }
 
-// metadataAt returns the metadata of the ConfigMap with this resourceVersion. If the ConfigMap has another
-// version by now, the result does not matter: the server refuses the write.
-func (r *Register) metadataAt(ctx context.Context, version string) (metadata, error) {
+// metadataAt returns the metadata of the ConfigMap with this resourceVersion. If the ConfigMap has
+// another version by now, the result does not matter: the server refuses the write.
+func (r *Register) metadataAt(ctx context.Context, version string) (objectMeta, error) {
 	if version == "" {
-		return metadata{}, nil
+		return objectMeta{}, nil
 	}
-	if seen := r.seen.Load(); seen != nil && seen.ResourceVersion == version {
+	if seen := r.lastMetadata.Load(); seen != nil && seen.ResourceVersion == version {
 		return *seen, nil
 	}
-	m, err := r.get(ctx)
+	m, err := r.getConfigMap(ctx)
 	return m.Metadata, err
 }
 
-// get returns the ConfigMap, and the zero value if there is none.
-func (r *Register) get(ctx context.Context) (configMap, error) {
-	a, err := r.do(ctx, http.MethodGet, "/"+r.o.Name, nil)
+// getConfigMap reads the ConfigMap. It returns the zero value if the ConfigMap does not exist.
+func (r *Register) getConfigMap(ctx context.Context) (configMap, error) {
+	a, err := r.sendRequest(ctx, http.MethodGet, "/"+r.opts.Name, nil)
 	switch {
 	case err != nil:
 		return configMap{}, err
-	case a.Status == http.StatusNotFound && reason(a).Reason == "NotFound":
+	case a.Status == http.StatusNotFound && parseAPIStatus(a).Reason == "NotFound":
 		return configMap{}, nil
 	case a.Status != http.StatusOK:
-		return configMap{}, r.refused("read", a)
+		return configMap{}, r.refusalError("read", a)
 	}
-	return r.object(a)
+	return r.decodeConfigMap(a)
 }
 
-// object decodes the ConfigMap in an answer. Something else that says yes to everything has none.
-func (r *Register) object(a *rest.Answer) (m configMap, err error) {
+// decodeConfigMap returns the ConfigMap in an answer. It fails if there is none, which exposes a
+// server that answers every request with success.
+func (r *Register) decodeConfigMap(a *rest.Answer) (m configMap, err error) {
 	if json.Unmarshal(a.Body, &m) != nil || m.Kind != "ConfigMap" || m.Metadata.ResourceVersion == "" {
-		return m, fmt.Errorf("%v: the answer of %s is no ConfigMap; is this the API server?", r, r.o.Server)
+		return m, fmt.Errorf("%v: the answer of %s is no ConfigMap; is this the API server?", r, r.opts.Server)
 	}
 	return m, nil
 }
 
-func (r *Register) do(ctx context.Context, method, path string, body []byte) (*rest.Answer, error) {
-	token, err := os.ReadFile(r.o.TokenFile)
+func (r *Register) sendRequest(ctx context.Context, method, path string, body []byte) (*rest.Answer, error) {
+	token, err := os.ReadFile(r.opts.TokenFile)
 	if err != nil {
 		return nil, fmt.Errorf("%v: %w", r, err)
 	}
-	q, err := http.NewRequestWithContext(ctx, method, r.o.Server+"/api/v1/namespaces/"+r.o.Namespace+"/configmaps"+path, bytes.NewReader(body))
+	target := r.opts.Server + "/api/v1/namespaces/" + r.opts.Namespace + "/configmaps" + path
+	q, err := http.NewRequestWithContext(ctx, method, target, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
@@ -241,22 +253,23 @@ func (r *Register) do(ctx context.Context, method, path string, body []byte) (*r
 	return rest.Do(r.client, q)
 }
 
-// status is how the API server says what is wrong.
-type status struct{ Reason, Message string }
+// apiStatus is the body of an error answer of the API server.
+type apiStatus struct{ Reason, Message string }
 
-func reason(a *rest.Answer) (s status) {
-	_ = json.Unmarshal(a.Body, &s) // something else may have answered
+func parseAPIStatus(a *rest.Answer) (s apiStatus) {
+	_ = json.Unmarshal(a.Body, &s) // the answer may come from another server
 	return s
 }
 
-// refused makes an error of an answer.
-func (r *Register) refused(what string, a *rest.Answer) error {
-	cure := ""
+// refusalError returns the error for an answer that refuses op, with advice where there is any.
+func (r *Register) refusalError(op string, a *rest.Answer) error {
+	advice := ""
 	switch a.Status {
 	case http.StatusConflict:
-		cure = "; somebody else has written"
+		advice = "; somebody else has written"
 	case http.StatusUnauthorized, http.StatusForbidden:
-		cure = "; give the service account the Role in the documentation of kubewitness"
+		advice = "; give the service account the Role in the documentation of kubewitness"
 	}
-	return a.Refusal(fmt.Errorf("%s %v: status %d %s%s", what, r, a.Status, rest.Plain(reason(a).Message), cure))
+	message := rest.Sanitize(parseAPIStatus(a).Message)
+	return a.WithRetryAfter(fmt.Errorf("%s %v: status %d %s%s", op, r, a.Status, message, advice))
 }

@@ -21,7 +21,8 @@ import (
 	"github.com/chubbygo/chubby/contrib/witness/witnesstest"
 )
 
-// server does what the API server does with one ConfigMap. The command in the page about witnesses tests a real one.
+// server does what the API server does with one ConfigMap. The command in the page about witnesses
+// tests a real one.
 type server struct {
 	mu       sync.Mutex
 	revision int
@@ -125,7 +126,8 @@ func TestRenewedFiles(t *testing.T) {
 	try("")
 }
 
-// A ConfigMap that somebody else uses is not overwritten, and nothing but an API server is taken for one.
+// A ConfigMap that somebody else uses is not overwritten, and nothing but an API server is taken
+// for one.
 func TestOddAnswers(t *testing.T) {
 	for want, answer := range map[string]http.HandlerFunc{
 		"has other data": func(w http.ResponseWriter, _ *http.Request) {
@@ -172,8 +174,8 @@ func TestKeepsMetadata(t *testing.T) {
 	}
 }
 
-// The API server accepts a connection and says nothing. The connection is closed, although net/http does
-// not end a dial when its request is given up.
+// The API server accepts a connection and says nothing. The connection is closed, although net/http
+// does not end a dial when its request is given up.
 func TestHangingServer(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -183,7 +185,7 @@ func TestHangingServer(t *testing.T) {
 	o := serve(t, &server{})
 	o.Server = "https://" + l.Addr().String()
 	r := open(t, o)
-	r.connectTime = 200 * time.Millisecond
+	r.connectTimeout = 200 * time.Millisecond
 	if _, _, err := r.Load(t.Context()); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("Load = %v, want that the dial times out", err)
 	}

@@ -22,14 +22,15 @@ import (
 // credentialsFunc is the type of Options.Credentials.
 type credentialsFunc = func(context.Context) (id, secret, token string, err error)
 
-// defaultCredentials returns the credentials in the environment, or else those that the profile's
-// credential_process gives. It does not run the process yet.
+// defaultCredentials returns a function that takes the credentials from the environment, or else
+// from the profile's credential_process. It does not run the process yet.
 func defaultCredentials() (credentialsFunc, error) {
-	_, _, _, missing := fromEnvironment(context.Background())
+	_, _, _, missing := credentialsFromEnv(context.Background())
 	if missing == nil {
-		return fromEnvironment, nil
+		return credentialsFromEnv, nil
 	}
-	if os.Getenv("AWS_ACCESS_KEY_ID") != "" { // half a key is a mistake, and no wish for another identity
+	// A key ID without its secret is a mistake. Do not fall back to another identity.
+	if os.Getenv("AWS_ACCESS_KEY_ID") != "" {
 		return nil, missing
 	}
 	profile := cmp.Or(os.Getenv("AWS_PROFILE"), "default")
@@ -40,18 +41,22 @@ func defaultCredentials() (credentialsFunc, error) {
 	if command == "" {
 		return nil, fmt.Errorf("%w, or give the AWS profile %q a credential_process", missing, profile)
 	}
-	return (&credentialProcess{command: command}).get, nil
+	return (&credentialProcess{command: command}).getCredentials, nil
 }
 
-func fromEnvironment(context.Context) (id, secret, token string, err error) {
-	id, secret, token = os.Getenv("AWS_ACCESS_KEY_ID"), os.Getenv("AWS_SECRET_ACCESS_KEY"), os.Getenv("AWS_SESSION_TOKEN")
+func credentialsFromEnv(context.Context) (id, secret, token string, err error) {
+	id = os.Getenv("AWS_ACCESS_KEY_ID")
+	secret = os.Getenv("AWS_SECRET_ACCESS_KEY")
+	token = os.Getenv("AWS_SESSION_TOKEN")
 	if id == "" || secret == "" {
-		err = errors.New("there are no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or Options.Credentials in a program")
+		err = errors.New("there are no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, " +
+			"or Options.Credentials in a program")
 	}
 	return id, secret, token, err
 }
 
-// findCredentialProcess returns the command of a profile in AWS's two files, or "" if it has none.
+// findCredentialProcess returns the credential_process of a profile in AWS's credentials file or
+// config file, or "" if the profile has none.
 func findCredentialProcess(profile string) (string, error) {
 	configSections := []string{"profile " + profile}
 	if profile == "default" {
@@ -94,7 +99,8 @@ func findCredentialProcess(profile string) (string, error) {
 // parseSetting returns the last value of a key in a section of an INI file, or "".
 func parseSetting(text, section, key string) (value string) {
 	inside := false
-	lines := strings.FieldsFunc(strings.TrimPrefix(text, "\ufeff"), func(c rune) bool { return c == '\n' || c == '\r' })
+	text = strings.TrimPrefix(text, "\ufeff")
+	lines := strings.FieldsFunc(text, func(c rune) bool { return c == '\n' || c == '\r' })
 	for _, line := range lines {
 		line = strings.TrimSpace(line)
 		if header, ok := strings.CutPrefix(line, "["); ok {
@@ -111,50 +117,50 @@ func parseSetting(text, section, key string) (value string) {
 }
 
 const (
-	processTime = time.Minute     // the longest that a credential_process may run
-	renewBefore = 5 * time.Minute // credentials are renewed so long before they expire
-	renewPause  = 30 * time.Second
+	processTimeout = time.Minute      // the longest that a credential_process may run
+	renewBefore    = 5 * time.Minute  // how long before their expiry credentials are renewed
+	renewPause     = 30 * time.Second // the shortest pause between renewals of valid credentials
 )
 
-// credentials are what a credential_process prints.
+// credentials is the JSON output of a credential_process.
 type credentials struct {
 	Version         int
 	AccessKeyID     string
 	SecretAccessKey string
 	SessionToken    string
-	Expiration      time.Time // zero = never
+	Expiration      time.Time // zero if the credentials never expire
 }
 
-// validFor reports whether the credentials exist, and last for longer than d.
-func (c *credentials) validFor(d time.Duration) bool {
+// isValidFor reports whether the credentials exist, and last for longer than d.
+func (c *credentials) isValidFor(d time.Duration) bool {
 	return c.AccessKeyID != "" && (c.Expiration.IsZero() || time.Until(c.Expiration) > d)
 }
 
 // credentialProcess runs a command for credentials, and keeps them until they expire.
 //
-// The command may be slower than a request to the register is allowed to be. So it runs apart from the
-// request that started it, one at a time, for at most processTime. Requests wait for it only if the old
-// credentials have expired.
+// The command may take longer than a request to the register may. So it runs in its own goroutine,
+// one run at a time, for at most processTimeout. Requests wait for it only if there are no valid
+// credentials.
 type credentialProcess struct {
 	command string
 
-	mu      sync.Mutex
-	current credentials
-	err     error         // of the last run
-	ended   time.Time     // when the last run did
-	running chan struct{} // closed when the present run ends; nil = there is none
+	mu         sync.Mutex
+	current    credentials
+	lastErr    error         // the error of the last run
+	lastRunEnd time.Time     // when the last run ended
+	runDone    chan struct{} // closed when the current run ends; nil if the command is not running
 }
 
-func (p *credentialProcess) get(ctx context.Context) (id, secret, token string, err error) {
+func (p *credentialProcess) getCredentials(ctx context.Context) (id, secret, token string, err error) {
 	p.mu.Lock()
 	c := p.current
-	valid := c.validFor(0)
-	due := !valid || !c.validFor(renewBefore) && time.Since(p.ended) >= renewPause
-	if due && p.running == nil {
-		p.running = make(chan struct{})
-		go p.renew()
+	valid := c.isValidFor(0)
+	due := !valid || !c.isValidFor(renewBefore) && time.Since(p.lastRunEnd) >= renewPause
+	if due && p.runDone == nil {
+		p.runDone = make(chan struct{})
+		go p.renewCredentials()
 	}
-	running := p.running
+	running := p.runDone
 	p.mu.Unlock()
 	if valid {
 		return c.AccessKeyID, c.SecretAccessKey, c.SessionToken, nil
@@ -166,28 +172,28 @@ func (p *credentialProcess) get(ctx context.Context) (id, secret, token string, 
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.err != nil {
-		return "", "", "", p.err
+	if p.lastErr != nil {
+		return "", "", "", p.lastErr
 	}
 	return p.current.AccessKeyID, p.current.SecretAccessKey, p.current.SessionToken, nil
 }
 
-// renew runs the command once, and notes the result.
-func (p *credentialProcess) renew() {
+// renewCredentials runs the command once, and stores the result.
+func (p *credentialProcess) renewCredentials() {
 	c, err := runCredentialProcess(p.command)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err == nil {
 		p.current = c
 	}
-	p.err, p.ended = err, time.Now()
-	close(p.running)
-	p.running = nil
+	p.lastErr, p.lastRunEnd = err, time.Now()
+	close(p.runDone)
+	p.runDone = nil
 }
 
 // runCredentialProcess runs a command in the shell, as AWS's SDK for Go does.
 func runCredentialProcess(command string) (credentials, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), processTime)
+	ctx, cancel := context.WithTimeout(context.Background(), processTimeout)
 	defer cancel()
 	shell, flag := "sh", "-c"
 	if runtime.GOOS == "windows" {
@@ -199,14 +205,15 @@ func runCredentialProcess(command string) (credentials, error) {
 	var exit *exec.ExitError
 	switch {
 	case errors.As(err, &exit):
-		return credentials{}, fmt.Errorf("credential_process: %w: %s", err, rest.Plain(string(exit.Stderr)))
+		return credentials{}, fmt.Errorf("credential_process: %w: %s", err, rest.Sanitize(string(exit.Stderr)))
 	case err != nil && !errors.Is(err, exec.ErrWaitDelay):
 		return credentials{}, fmt.Errorf("credential_process: %w", err)
 	}
 	return parseCredentials(out)
 }
 
-// parseCredentials decodes the output of a credential_process. Its errors quote nothing of it.
+// parseCredentials decodes the output of a credential_process. Its errors never quote the output,
+// which contains secrets.
 func parseCredentials(out []byte) (credentials, error) {
 	var c credentials
 	err := json.Unmarshal(bytes.TrimPrefix(out, []byte("\ufeff")), &c)
@@ -214,8 +221,9 @@ func parseCredentials(out []byte) (credentials, error) {
 	case err != nil || c.Version != 1 || c.AccessKeyID == "" || c.SecretAccessKey == "":
 		return credentials{}, errors.New("credential_process must print JSON with Version 1, AccessKeyId and " +
 			"SecretAccessKey, and may add SessionToken and an Expiration in RFC 3339")
-	case !c.validFor(0):
-		return credentials{}, errors.New("credential_process printed credentials that have expired; check the clock of this machine")
+	case !c.isValidFor(0):
+		return credentials{}, errors.New("credential_process printed credentials that have expired; " +
+			"check the clock of this machine")
 	}
 	return c, nil
 }

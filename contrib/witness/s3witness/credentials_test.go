@@ -57,8 +57,8 @@ func TestFindCredentialProcess(t *testing.T) {
 	}
 }
 
-// The process runs once for credentials that last, and again before they expire. If it fails then, the old
-// ones serve for as long as they are valid.
+// The process runs once for credentials that last, and again before they expire. If it fails then,
+// the old ones serve for as long as they are valid.
 func TestCredentialProcess(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("the command needs sh")
@@ -96,14 +96,14 @@ func TestCredentialProcess(t *testing.T) {
 	for command, next := range map[string]string{"exit 1": "key-1", "cat '" + dir + "/output'": "key-2"} {
 		soon := credentials{1, "key-1", "TOP-SECRET", "token", time.Now().Add(renewBefore - time.Second)}
 		p := &credentialProcess{command: command, current: soon}
-		wants(p.get, "key-1")
+		wants(p.getCredentials, "key-1")
 		p.mu.Lock()
-		running := p.running
+		running := p.runDone
 		p.mu.Unlock()
 		if running != nil {
 			<-running
 		}
-		wants(p.get, next)
+		wants(p.getCredentials, next)
 	}
 }
 

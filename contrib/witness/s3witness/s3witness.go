@@ -1,18 +1,24 @@
-// Package s3witness keeps the witness of a cell with two nodes in an object of Amazon S3, or of another store with its protocol.
+// Package s3witness keeps the witness of a cell with two nodes in an object of Amazon S3, or of
+// another store with its protocol.
 //
-//	w, err := s3witness.New(s3witness.Options{Bucket: "acme-cells", Key: "orders", Region: "eu-central-1"})
+//	w, err := s3witness.New(s3witness.Options{
+//		Bucket: "acme-cells",
+//		Key:    "orders",
+//		Region: "eu-central-1",
+//	})
 //	...
 //	node, err := chubby.Open(chubby.Options{Witness: w, ...}) // on both nodes
 //
-// The store must honour the headers If-Match and If-None-Match of PUT. Amazon S3 does. MinIO does from
-// RELEASE.2025-09-06T17-38-46Z on; earlier releases accept If-Match for an object that is missing.
-// Google Cloud Storage ignores them: it has other headers for this. A store that ignores them is refused when the cell wants to use it.
+// The store must honour the headers If-Match and If-None-Match of PUT. Amazon S3 does. MinIO does
+// from RELEASE.2025-09-06T17-38-46Z on; earlier releases accept If-Match for an object that is
+// missing. Google Cloud Storage ignores them: it has other headers for this. A store that ignores
+// them is refused when the cell wants to use it.
 //
-// The credentials need the rights s3:GetObject and s3:PutObject for the object, and s3:ListBucket for the bucket. Without the last one
-// S3 does not say whether an object is missing or secret.
+// The credentials need the rights s3:GetObject and s3:PutObject for the object, and s3:ListBucket
+// for the bucket. Without the last one S3 does not say whether an object is missing or secret.
 //
-// Do not copy older versions of the object back, and do not replicate it to another bucket that is used later: the witness would forget
-// who has the newest writes. Delete the object instead.
+// Do not copy older versions of the object back, and do not replicate it to another bucket that is
+// used later: the witness would forget who has the newest writes. Delete the object instead.
 package s3witness
 
 import (
@@ -40,41 +46,47 @@ import (
 // Options say which object it is. Bucket and Key are required.
 type Options struct {
 	Bucket, Key string
-	// Region is the region of the bucket. The default is the variable AWS_REGION, then AWS_DEFAULT_REGION, and with an Endpoint
-	// us-east-1, which most other stores expect.
+	// Region is the region of the bucket. The default is the variable AWS_REGION, then
+	// AWS_DEFAULT_REGION, and with an Endpoint us-east-1, which most other stores expect.
 	Region string
-	// Endpoint is the URL of a store that is not Amazon's, such as https://minio.example.com:9000. The default is the variable
-	// AWS_ENDPOINT_URL_S3, then AWS_ENDPOINT_URL, and else Amazon S3 in the region.
+	// Endpoint is the URL of a store that is not Amazon's, such as https://minio.example.com:9000.
+	// The default is the variable AWS_ENDPOINT_URL_S3, then AWS_ENDPOINT_URL, and else Amazon S3 in
+	// the region.
 	Endpoint string
-	// Credentials returns an access key, its secret, and a session token or "". It is called for each request. The default are the
-	// variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN. Without them it is the
-	// credential_process of the profile AWS_PROFILE, or "default", in ~/.aws/credentials or ~/.aws/config
-	// (AWS_SHARED_CREDENTIALS_FILE, AWS_CONFIG_FILE). The shell runs that command, and runs it again before
-	// the credentials expire. A program can also use the SDK of AWS:
+	// Credentials returns an access key, its secret, and a session token or "". It is called for
+	// each request. The default are the variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and
+	// AWS_SESSION_TOKEN. Without them it is the credential_process of the profile AWS_PROFILE, or
+	// "default", in ~/.aws/credentials or ~/.aws/config (AWS_SHARED_CREDENTIALS_FILE,
+	// AWS_CONFIG_FILE). The shell runs that command, and runs it again before the credentials
+	// expire. A program can also use the SDK of AWS:
 	//
 	//	Credentials: func(ctx context.Context) (string, string, string, error) {
 	//		c, err := config.Credentials.Retrieve(ctx) // an aws.Config, from config.LoadDefaultConfig
 	//		return c.AccessKeyID, c.SecretAccessKey, c.SessionToken, err
 	//	}
 	Credentials func(context.Context) (id, secret, token string, err error)
-	// Encryption is sent with each write as x-amz-server-side-encryption, for buckets whose policy demands
-	// it: "AES256", "aws:kms" or "aws:kms:dsse". By default it is not sent, and the bucket's setting counts.
+	// Encryption is sent with each write as x-amz-server-side-encryption, for buckets whose policy
+	// demands it: "AES256", "aws:kms" or "aws:kms:dsse". By default it is not sent, and the
+	// bucket's setting counts.
 	Encryption string
-	// KMSKey is the ID or ARN of the key for an Encryption with KMS. The default is Amazon's key for S3.
+	// KMSKey is the ID or ARN of the key for an Encryption with KMS. The default is Amazon's key
+	// for S3.
 	KMSKey string
-	// Client sends the requests, for example if the store's certificate comes from an authority of your own. Redirects are never
-	// followed. The default is a client that uses the proxy of the environment.
+	// Client sends the requests, for example if the store's certificate comes from an authority of
+	// your own. Redirects are never followed. The default is a client that uses the proxy of the
+	// environment.
 	Client *http.Client
 	_      struct{}
 }
 
-// Register is a [github.com/chubbygo/chubby.Witness]. Make one with [New]. Its methods may be called by several goroutines.
+// Register is a [github.com/chubbygo/chubby.Witness]. Make one with [New]. Its methods may be
+// called by several goroutines.
 type Register struct {
-	o      Options
+	opts   Options
 	url    url.URL
 	client *http.Client
 
-	unquoted *atomic.Bool // the store matches an ETag only without its quotes
+	unquotedETags *atomic.Bool // the store matches an ETag only without its quotes
 }
 
 // New returns the register. It connects to nothing.
@@ -92,13 +104,14 @@ func New(o Options) (*Register, error) {
 	u := &url.URL{}
 	if o.Endpoint == "" {
 		if o.Region == "" {
-			bad("Region: name the region of the bucket here or in AWS_REGION, or set Endpoint if the store is not Amazon's")
+			bad("Region: name the region of the bucket here or in AWS_REGION, " +
+				"or set Endpoint if the store is not Amazon's")
 		}
 		u.Scheme, u.Host = "https", "s3."+o.Region+".amazonaws.com"
 		if strings.HasPrefix(o.Region, "cn-") {
 			u.Host += ".cn"
 		}
-		if strings.Contains(o.Bucket, ".") { // Amazon's certificate is for names without more dots
+		if strings.Contains(o.Bucket, ".") { // Amazon's certificate does not cover names with dots
 			u.Path = "/" + o.Bucket
 		} else {
 			u.Host = o.Bucket + "." + u.Host
@@ -106,15 +119,18 @@ func New(o Options) (*Register, error) {
 	} else {
 		o.Region = cmp.Or(o.Region, "us-east-1")
 		var err error
-		// The text is not shown, nor is the parser's error, which repeats it: there may be a secret in it.
-		if u, err = url.Parse(o.Endpoint); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.User != nil || u.RawQuery != "" {
+		u, err = url.Parse(o.Endpoint)
+		valid := err == nil && u.Host != "" && (u.Scheme == "http" || u.Scheme == "https") &&
+			u.User == nil && u.RawQuery == ""
+		if !valid {
+			// The URL may contain a secret, so the message shows neither it nor the parser's error.
 			bad("Endpoint: use a URL such as https://minio.example.com:9000, without user, password or question mark")
 			u = &url.URL{}
 		}
 		u.Path = strings.TrimSuffix(u.Path, "/") + "/" + o.Bucket
 	}
 	u.Path += "/" + o.Key
-	u.RawPath = escape(u.Path)
+	u.RawPath = escapePath(u.Path)
 	if o.Credentials == nil {
 		var err error
 		o.Credentials, err = defaultCredentials()
@@ -132,47 +148,48 @@ func New(o Options) (*Register, error) {
 	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("s3witness: %w", err)
 	}
-	return &Register{o: o, url: *u, client: rest.Direct(*o.Client), unquoted: new(atomic.Bool)}, nil
+	return &Register{opts: o, url: *u, client: rest.WithoutRedirects(*o.Client), unquotedETags: new(atomic.Bool)}, nil
 }
 
 // String names the object, for logs.
-func (r *Register) String() string { return "s3://" + r.o.Bucket + "/" + r.o.Key }
+func (r *Register) String() string { return "s3://" + r.opts.Bucket + "/" + r.opts.Key }
 
 // Load returns the object and its ETag.
 func (r *Register) Load(ctx context.Context) (value []byte, version string, err error) {
-	a, err := r.do(ctx, http.MethodGet, nil, nil)
+	a, err := r.sendRequest(ctx, http.MethodGet, nil, nil)
 	if err != nil {
 		return nil, "", err
 	}
-	if a.Status == http.StatusNotFound && reason(a).Code == "NoSuchKey" {
+	if a.Status == http.StatusNotFound && parseErrorBody(a).Code == "NoSuchKey" {
 		return nil, "", nil
 	}
 	if a.Status != http.StatusOK {
-		return nil, "", r.refused("read", a)
+		return nil, "", r.refusalError("read", a)
 	}
-	version, err = r.etag(a)
+	version, err = r.readETag(a)
 	return a.Body, version, err
 }
 
 // Swap replaces the object if it still has this ETag.
 func (r *Register) Swap(ctx context.Context, version string, value []byte) error {
-	unquoted := r.unquoted.Load()
-	a, err := r.put(ctx, version, unquoted, value)
-	// Some stores send an ETag in quotes and match it only without them. The other form is tried only
-	// if the store has refused the ETag that it still has: a store may ignore a form that it does not know.
+	unquoted := r.unquotedETags.Load()
+	a, err := r.putObject(ctx, version, unquoted, value)
+	// Some stores send an ETag in quotes and match it only without them. The other form is tried
+	// only if the store has refused the ETag that it still has: a store may ignore a form that it
+	// does not know.
 	if err == nil && a.Status == http.StatusPreconditionFailed && r.hasVersion(ctx, version) {
-		a, err = r.put(ctx, version, !unquoted, value)
+		a, err = r.putObject(ctx, version, !unquoted, value)
 		if err == nil && a.Status == http.StatusOK {
-			r.unquoted.Store(!unquoted)
+			r.unquotedETags.Store(!unquoted)
 		}
 	}
 	if err != nil {
 		return err
 	}
 	if a.Status != http.StatusOK {
-		return r.refused("write", a)
+		return r.refusalError("write", a)
 	}
-	_, err = r.etag(a) // something else that says yes to everything has none
+	_, err = r.readETag(a) // a server that accepts everything but is no store sends no ETag
 	return err
 }
 
@@ -185,8 +202,8 @@ func (r *Register) hasVersion(ctx context.Context, version string) bool {
 	return err == nil && now == version
 }
 
-// put sends one conditional write.
-func (r *Register) put(ctx context.Context, version string, unquoted bool, value []byte) (*rest.Answer, error) {
+// putObject sends one conditional write.
+func (r *Register) putObject(ctx context.Context, version string, unquoted bool, value []byte) (*rest.Answer, error) {
 	header := make(http.Header)
 	switch {
 	case version == "":
@@ -196,7 +213,8 @@ func (r *Register) put(ctx context.Context, version string, unquoted bool, value
 	default:
 		header.Set("If-Match", version)
 	}
-	// A bucket with Object Lock wants a checksum. All stores know MD5, which FIPS 140 does not allow.
+	// A bucket with Object Lock wants a checksum. All stores know MD5, which FIPS 140 does not
+	// allow.
 	if fips140.Enabled() {
 		sum := sha256.Sum256(value)
 		header.Set("X-Amz-Checksum-Sha256", base64.StdEncoding.EncodeToString(sum[:]))
@@ -204,26 +222,30 @@ func (r *Register) put(ctx context.Context, version string, unquoted bool, value
 		sum := md5.Sum(value)
 		header.Set("Content-Md5", base64.StdEncoding.EncodeToString(sum[:]))
 	}
-	if r.o.Encryption != "" {
-		header.Set("X-Amz-Server-Side-Encryption", r.o.Encryption)
+	if r.opts.Encryption != "" {
+		header.Set("X-Amz-Server-Side-Encryption", r.opts.Encryption)
 	}
-	if r.o.KMSKey != "" {
-		header.Set("X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id", r.o.KMSKey)
+	if r.opts.KMSKey != "" {
+		header.Set("X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id", r.opts.KMSKey)
 	}
-	return r.do(ctx, http.MethodPut, header, value)
+	return r.sendRequest(ctx, http.MethodPut, header, value)
 }
 
-// etag returns the version that an answer names. Two values that are equal have the same one, and a witness never writes one twice.
-func (r *Register) etag(a *rest.Answer) (string, error) {
+// readETag returns the ETag of an answer, which is the register's version. Equal values have the
+// same ETag, but a witness never writes a value twice.
+func (r *Register) readETag(a *rest.Answer) (string, error) {
 	tag := a.Header.Get("ETag")
 	if tag == "" || strings.HasPrefix(tag, "W/") {
-		return "", fmt.Errorf("%v: the answer has no strong ETag, but %q; is there a proxy before the store, or is this no store?", r, rest.Plain(tag))
+		return "", fmt.Errorf("%v: the answer has no strong ETag, but %q; "+
+			"is there a proxy before the store, or is this no store?", r, rest.Sanitize(tag))
 	}
 	return tag, nil
 }
 
-func (r *Register) do(ctx context.Context, method string, header http.Header, body []byte) (*rest.Answer, error) {
-	id, secret, token, err := r.o.Credentials(ctx)
+func (r *Register) sendRequest(
+	ctx context.Context, method string, header http.Header, body []byte,
+) (*rest.Answer, error) {
+	id, secret, token, err := r.opts.Credentials(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("%v: %w", r, err)
 	}
@@ -236,36 +258,37 @@ func (r *Register) do(ctx context.Context, method string, header http.Header, bo
 	if header != nil {
 		q.Header = header
 	}
-	sign(q, body, id, secret, token, r.o.Region, time.Now())
+	signRequest(q, body, id, secret, token, r.opts.Region, time.Now())
 	return rest.Do(r.client, q)
 }
 
-// fault is how S3 says what is wrong.
-type fault struct{ Code, Message string }
+// errorBody is the XML body of an error answer of S3.
+type errorBody struct{ Code, Message string }
 
-func reason(a *rest.Answer) (f fault) {
+func parseErrorBody(a *rest.Answer) (f errorBody) {
 	_ = xml.Unmarshal(a.Body, &f) // some answers have no body
 	return f
 }
 
-// refused makes an error of an answer.
-func (r *Register) refused(what string, a *rest.Answer) error {
-	f, cure := reason(a), ""
+// refusalError returns the error for an answer that refuses op, with advice where there is any.
+func (r *Register) refusalError(op string, a *rest.Answer) error {
+	f, advice := parseErrorBody(a), ""
 	switch {
 	case a.Status == http.StatusPreconditionFailed || a.Status == http.StatusConflict:
-		cure = "; somebody else has written"
+		advice = "; somebody else has written"
 	case a.Status >= 300 && a.Status < 400 || f.Code == "AuthorizationHeaderMalformed":
-		cure = "; set the region of the bucket"
+		advice = "; set the region of the bucket"
 		if region := a.Header.Get("X-Amz-Bucket-Region"); region != "" {
-			cure += ", which is " + rest.Plain(region)
+			advice += ", which is " + rest.Sanitize(region)
 		}
 	case f.Code == "RequestTimeTooSkewed":
-		cure = "; set the clock of this machine"
+		advice = "; set the clock of this machine"
 	case a.Status == http.StatusForbidden:
-		cure = "; check the credentials, and their rights s3:GetObject, s3:PutObject and s3:ListBucket"
-		if what == "write" && r.o.Encryption == "" {
-			cure += "; if the bucket's policy demands encryption, set Encryption (in a URL: encryption=AES256)"
+		advice = "; check the credentials, and their rights s3:GetObject, s3:PutObject and s3:ListBucket"
+		if op == "write" && r.opts.Encryption == "" {
+			advice += "; if the bucket's policy demands encryption, set Encryption (in a URL: encryption=AES256)"
 		}
 	}
-	return a.Refusal(fmt.Errorf("%s %v: status %d %s%s", what, r, a.Status, rest.Plain(f.Code+" "+f.Message), cure))
+	message := rest.Sanitize(f.Code + " " + f.Message)
+	return a.WithRetryAfter(fmt.Errorf("%s %v: status %d %s%s", op, r, a.Status, message, advice))
 }

@@ -19,7 +19,8 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/register"
 )
 
-// store does what S3 does with one object. The command in the page about witnesses tests a real one.
+// store does what S3 does with one object. The command in the page about witnesses tests a real
+// one.
 type store struct {
 	mu      sync.Mutex
 	body    []byte
@@ -50,7 +51,7 @@ func (s *store) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	switch {
 	case err != nil:
 		return
-	case q.URL.Path != "/cells/a b+c/ü" || q.URL.EscapedPath() != "/cells/a%20b%2Bc/%C3%BC" || hexSum(body) != q.Header.Get("X-Amz-Content-Sha256"):
+	case q.URL.Path != "/cells/a b+c/ü" || q.URL.EscapedPath() != "/cells/a%20b%2Bc/%C3%BC" || hexSHA256(body) != q.Header.Get("X-Amz-Content-Sha256"):
 		fail(400, "InvalidRequest")
 	case q.Method == http.MethodGet && s.etag == "":
 		fail(404, "NoSuchKey")
@@ -116,14 +117,15 @@ func TestSign(t *testing.T) {
 		{"GET", "/test.txt", "Range", "bytes=0-9", "", "f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41"},
 	} {
 		q := &http.Request{Method: c.method, Host: "examplebucket.s3.amazonaws.com", Header: http.Header{c.header: {c.value}}, URL: &url.URL{Path: c.path}}
-		sign(q, []byte(c.body), "AKIAIOSFODNN7EXAMPLE", "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY", "", "us-east-1", day)
+		signRequest(q, []byte(c.body), "AKIAIOSFODNN7EXAMPLE", "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY", "", "us-east-1", day)
 		if got := q.Header.Get("Authorization"); !strings.HasSuffix(got, ",Signature="+c.want) {
 			t.Errorf("%s %s: %s, want the signature %s", c.method, c.path, got, c.want)
 		}
 	}
 }
 
-// Whatever answers, nothing is taken for a register that is none, no error shows a secret, and each says what to do.
+// Whatever answers, nothing is taken for a register that is none, no error shows a secret, and each
+// says what to do.
 func TestOddAnswers(t *testing.T) {
 	elsewhere := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("a redirect was followed") }))
 	defer elsewhere.Close()
@@ -192,7 +194,7 @@ func TestEncryption(t *testing.T) {
 	if err := r.Swap(t.Context(), "", []byte("first")); err == nil || !strings.Contains(err.Error(), "set Encryption") {
 		t.Errorf("without encryption: %v", err)
 	}
-	r.o.Encryption, r.o.KMSKey = "aws:kms", "alias/cells"
+	r.opts.Encryption, r.opts.KMSKey = "aws:kms", "alias/cells"
 	if err := r.Swap(t.Context(), "", []byte("first")); err != nil {
 		t.Error(err)
 	}

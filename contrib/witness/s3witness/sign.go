@@ -12,14 +12,16 @@ import (
 	"time"
 )
 
-// sign puts AWS Signature Version 4 on a request that has no query. It covers all headers that the request has by now, so the store
-// refuses a request whose condition was lost on the way.
+// signRequest adds an AWS Signature Version 4 to a request that has no query. The signature covers
+// all headers that the request has by now, so the store refuses a request whose condition was lost
+// on the way.
 //
-// The SDK of AWS can do this, too. It would be two more modules in every program that has the command.
-func sign(q *http.Request, body []byte, id, secret, token, region string, now time.Time) {
+// The SDK of AWS can sign too, but it would add two modules to every program that includes the
+// chubby command.
+func signRequest(q *http.Request, body []byte, id, secret, token, region string, now time.Time) {
 	stamp := now.UTC().Format("20060102T150405Z")
 	scope := strings.Join([]string{stamp[:8], region, "s3", "aws4_request"}, "/")
-	sum := hexSum(body)
+	sum := hexSHA256(body)
 	q.Header.Set("X-Amz-Date", stamp)
 	q.Header.Set("X-Amz-Content-Sha256", sum)
 	if token != "" {
@@ -40,25 +42,27 @@ func sign(q *http.Request, body []byte, id, secret, token, region string, now ti
 
 	key := []byte("AWS4" + secret)
 	for part := range strings.SplitSeq(scope, "/") {
-		key = mac(key, part)
+		key = hmacSHA256(key, part)
 	}
-	signature := mac(key, "AWS4-HMAC-SHA256\n"+stamp+"\n"+scope+"\n"+hexSum([]byte(request)))
-	q.Header.Set("Authorization", fmt.Sprintf("AWS4-HMAC-SHA256 Credential=%s/%s,SignedHeaders=%s,Signature=%x", id, scope, signed, signature))
+	signature := hmacSHA256(key, "AWS4-HMAC-SHA256\n"+stamp+"\n"+scope+"\n"+hexSHA256([]byte(request)))
+	q.Header.Set("Authorization", fmt.Sprintf("AWS4-HMAC-SHA256 Credential=%s/%s,SignedHeaders=%s,Signature=%x",
+		id, scope, signed, signature))
 }
 
-func hexSum(b []byte) string {
+func hexSHA256(b []byte) string {
 	sum := sha256.Sum256(b)
 	return hex.EncodeToString(sum[:])
 }
 
-func mac(key []byte, text string) []byte {
+func hmacSHA256(key []byte, text string) []byte {
 	h := hmac.New(sha256.New, key)
 	h.Write([]byte(text))
 	return h.Sum(nil)
 }
 
-// escape writes a path as the signature wants it, which is also how it is sent.
-func escape(path string) string {
+// escapePath percent-encodes a path as the signature requires. The request is sent with the same
+// encoding.
+func escapePath(path string) string {
 	var b strings.Builder
 	for _, c := range []byte(path) {
 		if 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.IndexByte("-._~/", c) >= 0 {

@@ -7,19 +7,20 @@ import (
 	"errors"
 )
 
-// connection is a pool, or one connection of it.
-type connection interface {
+// querier is a *sql.DB or a *sql.Conn.
+type querier interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
 
-// run calls statement with the connection that the register keeps. It uses the pool if that has no limit
-// or a single connection, or if another call has the kept one.
-func (r *Register) run(ctx context.Context, statement func(connection) error) error {
+// runStatement calls statement with the register's reserved connection. It uses the pool instead if
+// the pool is unlimited or has a single connection, or if another call is using the reserved
+// connection.
+func (r *Register) runStatement(ctx context.Context, statement func(querier) error) error {
 	var conn *sql.Conn
 	select {
-	case conn = <-r.kept:
-		defer func() { r.kept <- conn }()
+	case conn = <-r.reservedConn:
+		defer func() { r.reservedConn <- conn }()
 	default:
 		return statement(r.db)
 	}
@@ -38,11 +39,12 @@ func (r *Register) run(ctx context.Context, statement func(connection) error) er
 		err = statement(conn)
 		// These two errors say that the connection is closed, and that the statement was not sent.
 		closed := errors.Is(err, driver.ErrBadConn) || errors.Is(err, sql.ErrConnDone)
-		// After any other error the server may have become a replica. The pool knows when a connection is
-		// too old, so it gets this one back, unless it could give no other.
+		// After any other error the server may have become a replica. So the connection goes back
+		// to the pool, which knows when a connection is too old. It stays reserved only if the pool
+		// could not supply another one.
 		pool := r.db.Stats()
 		if closed || err != nil && pool.InUse < pool.MaxOpenConnections {
-			_ = conn.Close() // an error means that it was closed already
+			_ = conn.Close() // fails only if the connection was closed already
 			conn = nil
 		}
 		if !closed || fresh {
@@ -51,11 +53,11 @@ func (r *Register) run(ctx context.Context, statement func(connection) error) er
 	}
 }
 
-// Close gives the connection that the register keeps back to the pool. Call it after the node is closed,
-// if the pool lives on. It waits for a call that uses the connection.
+// Close gives the connection that the register keeps back to the pool. Call it after the node is
+// closed, if the pool lives on. It waits for a call that uses the connection.
 func (r *Register) Close() error {
-	conn := <-r.kept
-	r.kept <- nil
+	conn := <-r.reservedConn
+	r.reservedConn <- nil
 	if conn == nil {
 		return nil
 	}

@@ -58,7 +58,8 @@ func takeAll(t *testing.T, db *sql.DB) (n int, release func()) {
 	}
 }
 
-// The register keeps one connection of a limited pool, also after that one has broken, and never the only one.
+// The register keeps one connection of a limited pool, also after that one has broken, and never
+// the only one.
 func TestKeptConnection(t *testing.T) {
 	for limit, left := range map[int]int{0: 10, 1: 1, 4: 3} {
 		synctest.Test(t, func(t *testing.T) {

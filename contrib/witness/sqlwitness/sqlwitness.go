@@ -4,22 +4,26 @@
 //	...
 //	node, err := chubby.Open(chubby.Options{Witness: w, ...}) // on both nodes
 //
-// Create the table with [Schema], in a migration. The package adds the rows itself, one for each name.
+// Create the table with [Schema], in a migration. The package adds the rows itself, one for each
+// name.
 //
-// The package imports database/sql and no driver. It works with PostgreSQL, MySQL and MariaDB, and SQLite. The database must not lose
-// what it has committed, because the witness would forget who has the newest writes:
+// The package imports database/sql and no driver. It works with PostgreSQL, MySQL and MariaDB, and
+// SQLite. The database must not lose what it has committed, because the witness would forget who
+// has the newest writes:
 //   - Connect to the primary, and not to a replica.
 //   - If a replica takes its place, it must have all commits: use synchronous replication.
-//   - Leave PostgreSQL's synchronous_commit on, MySQL's innodb_flush_log_at_trx_commit at 1, and SQLite's synchronous at FULL.
+//   - Leave PostgreSQL's synchronous_commit on, MySQL's innodb_flush_log_at_trx_commit at 1, and
+//     SQLite's synchronous at FULL.
 //   - If you restore a backup, delete the row.
 //
-// When a node is lost, the program's requests may wait for the cell with all connections of the pool in
-// their hands, while the cell waits for the witness. So if the pool has a limit (SetMaxOpenConns), the
-// register keeps one of its connections from its first call on; raise the limit by one. A pool of a single
-// connection is shared, and a connection that breaks is replaced from the pool. A pool of the register's
-// own, from a second sql.Open, avoids both waits.
+// When a node is lost, the program's requests may wait for the cell while they hold all connections
+// of the pool, and the cell waits for the witness. So if the pool has a limit (SetMaxOpenConns),
+// the register keeps one of its connections from its first call on; raise the limit by one. A pool
+// of a single connection is shared, and a connection that breaks is replaced from the pool. A pool
+// of the register's own, from a second sql.Open, avoids both waits.
 //
-// The database must run on another machine than the two nodes. If it fails together with one of them, the other node cannot go on.
+// The database must run on another machine than the two nodes. If it fails together with one of
+// them, the other node cannot go on.
 package sqlwitness
 
 import (
@@ -39,36 +43,41 @@ const Schema = `CREATE TABLE IF NOT EXISTS chubby_witness (
 	content TEXT NOT NULL
 )`
 
-// The statements have no parameters, because databases write those in different ways. Nothing in them needs quoting: names have a form,
-// and the rest is in hexadecimal digits and the letters of rand.Text.
+// The statements have no placeholders, because their syntax differs between databases. No value
+// needs escaping: names and versions must match a pattern, and the content is hexadecimal.
 //
-// Each write has a new random version. So MySQL, which counts only the rows that have really changed, counts it, and a version never comes
-// back when a row was deleted.
+// Each write sets a new random version. So MySQL, which counts only the rows that have really
+// changed, counts every write. And a version is never reused after a row was deleted.
 const (
-	read   = `SELECT content, version FROM chubby_witness WHERE name = '%s'`
-	insert = `INSERT INTO chubby_witness (name, version, content) VALUES ('%s', '%s', '%s')`
-	update = `UPDATE chubby_witness SET version = '%[2]s', content = '%[3]s' WHERE name = '%[1]s' AND version = '%[4]s'`
+	selectSQL = `SELECT content, version FROM chubby_witness WHERE name = '%s'`
+	insertSQL = `INSERT INTO chubby_witness (name, version, content) VALUES ('%s', '%s', '%s')`
+	updateSQL = `UPDATE chubby_witness SET version = '%[2]s', content = '%[3]s' WHERE name = '%[1]s' AND version = '%[4]s'`
 )
 
 var (
-	nameForm    = regexp.MustCompile(`^[a-z0-9._-]{1,64}$`) // no capital letters: MySQL takes them for small ones when it compares
-	versionForm = regexp.MustCompile(`^[A-Z0-9]{1,32}$`)
+	// namePattern has no capital letters, because MySQL ignores case when it compares.
+	namePattern    = regexp.MustCompile(`^[a-z0-9._-]{1,64}$`)
+	versionPattern = regexp.MustCompile(`^[A-Z0-9]{1,32}$`)
 )
 
-// Register is a [github.com/chubbygo/chubby.Witness]. Make one with [New]. Its methods may be called by several goroutines.
+// Register is a [github.com/chubbygo/chubby.Witness]. Make one with [New]. Its methods may be
+// called by several goroutines.
 type Register struct {
 	db   *sql.DB
 	name string
-	kept chan *sql.Conn // cap 1: the connection that is kept, or nil; empty while a call uses it
+	// reservedConn, of capacity 1, holds the reserved connection, or nil if none is reserved. It is
+	// empty while a call uses the connection.
+	reservedConn chan *sql.Conn
 }
 
-// New returns the register in the row with this name. Cells that share a table need different names.
+// New returns the register in the row with this name. Cells that share a table need different
+// names.
 func New(db *sql.DB, name string) (*Register, error) {
-	if !nameForm.MatchString(name) {
+	if !namePattern.MatchString(name) {
 		return nil, fmt.Errorf("sqlwitness: name %q: use 1 to 64 small letters, digits, \".\", \"_\" and \"-\"", name)
 	}
-	r := &Register{db: db, name: name, kept: make(chan *sql.Conn, 1)}
-	r.kept <- nil
+	r := &Register{db: db, name: name, reservedConn: make(chan *sql.Conn, 1)}
+	r.reservedConn <- nil
 	return r, nil
 }
 
@@ -79,8 +88,8 @@ func (r *Register) String() string { return "chubby_witness/" + r.name }
 func (r *Register) Load(ctx context.Context) (value []byte, version string, err error) {
 	var content string
 	found := false
-	err = r.run(ctx, func(c connection) error {
-		err := c.QueryRowContext(ctx, fmt.Sprintf(read, r.name)).Scan(&content, &version)
+	err = r.runStatement(ctx, func(c querier) error {
+		err := c.QueryRowContext(ctx, fmt.Sprintf(selectSQL, r.name)).Scan(&content, &version)
 		found = err == nil
 		if errors.Is(err, sql.ErrNoRows) {
 			return nil
@@ -101,15 +110,15 @@ func (r *Register) Load(ctx context.Context) (value []byte, version string, err 
 
 // Swap replaces the row if it still has this version.
 func (r *Register) Swap(ctx context.Context, version string, value []byte) error {
-	statement := fmt.Sprintf(insert, r.name, rand.Text(), hex.EncodeToString(value))
+	statement := fmt.Sprintf(insertSQL, r.name, rand.Text(), hex.EncodeToString(value))
 	if version != "" {
-		if !versionForm.MatchString(version) {
+		if !versionPattern.MatchString(version) {
 			return fmt.Errorf("row %s of chubby_witness: no row has the version %q", r.name, version)
 		}
-		statement = fmt.Sprintf(update, r.name, rand.Text(), hex.EncodeToString(value), version)
+		statement = fmt.Sprintf(updateSQL, r.name, rand.Text(), hex.EncodeToString(value), version)
 	}
 	var done sql.Result
-	err := r.run(ctx, func(c connection) (err error) {
+	err := r.runStatement(ctx, func(c querier) (err error) {
 		done, err = c.ExecContext(ctx, statement)
 		return err
 	})

@@ -9,10 +9,11 @@ import (
 	"testing"
 )
 
-// Line is a bad connection to a server: it returns the address of a TCP proxy for the one at addr, which is host:port or the path of a
-// Unix socket. One time in thirty the proxy breaks the
-// connection instead of passing on what it has read. If that was a request, the server never sees it. If it was an answer, the
-// server has done what the client does not know. The proxy ends with the test.
+// Line simulates a bad connection. It returns the address of a TCP proxy for the server at addr,
+// which is host:port or the path of a Unix socket. One time in thirty, the proxy breaks the
+// connection instead of passing on the data that it has read. If the data was a request, the server
+// never sees it. If it was an answer, the client does not learn what the server has done. The proxy
+// ends with the test.
 func Line(t *testing.T, addr string) string {
 	t.Helper()
 	network := "tcp"
@@ -34,7 +35,7 @@ func Line(t *testing.T, addr string) string {
 		for {
 			client, err := l.Accept()
 			if err != nil {
-				return // closed
+				return // the listener is closed
 			}
 			all.Go(func() {
 				defer client.Close()
@@ -44,17 +45,18 @@ func Line(t *testing.T, addr string) string {
 				}
 				end := func() { client.Close(); server.Close() }
 				defer context.AfterFunc(ctx, end)()
-				all.Go(func() { defer end(); carry(server, client) })
+				all.Go(func() { defer end(); copyUnreliably(server, client) })
 				defer end()
-				carry(client, server)
+				copyUnreliably(client, server)
 			})
 		}
 	})
 	return l.Addr().String()
 }
 
-// carry passes on what it reads, until either side or chance ends it.
-func carry(to, from net.Conn) {
+// copyUnreliably copies from one connection to the other. It stops when either fails, or at random
+// after one read in thirty.
+func copyUnreliably(to, from net.Conn) {
 	b := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(b)

@@ -59,7 +59,8 @@ const (
 	anyVersion = "takes any version for a missing value"
 )
 
-// Alone, it tests a good register. TestFaults runs it with bad ones, which [Test] would notice before the race.
+// Alone, it tests a good register. TestFaults runs it with bad ones, which [Test] would notice
+// before the race.
 func TestStore(t *testing.T) {
 	s := &store{fault: os.Getenv(faultKey)}
 	if s.fault != "" && s.fault != anyVersion {

@@ -1,4 +1,4 @@
-// Package rest asks the HTTP servers that keep registers.
+// Package rest is the HTTP client code that the registers in S3 and in Kubernetes share.
 package rest
 
 import (
@@ -13,86 +13,94 @@ import (
 	"unicode"
 )
 
-// bodyMax is how much of an answer is read. A register's value has less than 1 KiB, and Kubernetes adds its own fields.
-const bodyMax = 64 << 10
+// bodyBytesMax limits the body of an answer. A register's value has less than 1 KiB, and Kubernetes
+// adds its own fields.
+const bodyBytesMax = 64 << 10
 
-// Answer is all of an HTTP response.
+// Answer is an HTTP response whose body has been read.
 type Answer struct {
 	Status int
 	Header http.Header
 	Body   []byte
 }
 
-// Refusal returns err with the time for which the server asks to be left alone, if it names one. A cell
-// finds that by the method RetryAfter.
-func (a *Answer) Refusal(err error) error {
+// WithRetryAfter adds the delay in the answer's Retry-After header to err, if there is such a
+// header. A cell reads the delay with the error's method RetryAfter.
+func (a *Answer) WithRetryAfter(err error) error {
 	text := a.Header.Get("Retry-After")
-	if seconds, bad := strconv.ParseUint(text, 10, 31); bad == nil {
-		return throttled{err, time.Duration(seconds) * time.Second}
+	if seconds, parseErr := strconv.ParseUint(text, 10, 31); parseErr == nil {
+		return throttledError{err, time.Duration(seconds) * time.Second}
 	}
-	until, bad := http.ParseTime(text)
-	if bad != nil {
+	until, parseErr := http.ParseTime(text)
+	if parseErr != nil {
 		return err
 	}
-	now, bad := http.ParseTime(a.Header.Get("Date")) // the server's clock may differ from this one
-	if bad != nil {
+	now, parseErr := http.ParseTime(a.Header.Get("Date")) // the server's clock may differ from this one
+	if parseErr != nil {
 		now = time.Now()
 	}
-	return throttled{err, until.Sub(now)}
+	return throttledError{err, until.Sub(now)}
 }
 
-type throttled struct {
+// throttledError is an error with the time that the server has asked the client to wait.
+type throttledError struct {
 	error
 	wait time.Duration
 }
 
-func (e throttled) Unwrap() error             { return e.error }
-func (e throttled) RetryAfter() time.Duration { return e.wait }
+func (e throttledError) Unwrap() error             { return e.error }
+func (e throttledError) RetryAfter() time.Duration { return e.wait }
 
-// ConnectTime bounds the making of a connection, which goes on when its request is given up.
-const ConnectTime = 10 * time.Second
+// ConnectTimeout limits a dial and a TLS handshake. Both continue after their request is cancelled.
+const ConnectTimeout = 10 * time.Second
 
-// Transport returns one for a register. It speaks HTTP/1.1 only: a request that gets no answer in time then takes its connection with
-// it. One HTTP/2 connection would serve all requests, and after it has broken silently they would all wait for an answer on it.
+// Transport returns an HTTP transport for a register. It speaks only HTTP/1.1, so that a request
+// that times out closes its connection. With HTTP/2 all requests would share one connection, and
+// would all hang if that connection broke silently.
 func Transport() *http.Transport {
 	only := new(http.Protocols)
 	only.SetHTTP1(true)
 	return &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
-		DialContext:         (&net.Dialer{Timeout: ConnectTime}).DialContext,
+		DialContext:         (&net.Dialer{Timeout: ConnectTimeout}).DialContext,
 		Protocols:           only,
 		IdleConnTimeout:     30 * time.Second,
-		TLSHandshakeTimeout: ConnectTime,
+		TLSHandshakeTimeout: ConnectTimeout,
 		DisableCompression:  true, // proxies that compress change the ETag
 	}
 }
 
-// Direct returns a copy of a client that follows no redirects. What they lead to may be no register, and would get the credentials.
-func Direct(c http.Client) *http.Client {
+// WithoutRedirects returns a copy of c that follows no redirects. The target of a redirect may not
+// be a register, and it would get the credentials.
+func WithoutRedirects(c http.Client) *http.Client {
 	c.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return &c
 }
 
-// Do sends a request and returns all of the answer, whatever its status is. The context of the request bounds the whole call.
+// Do sends a request and reads the whole answer, whatever its status is. The context of the request
+// limits the whole call.
 func Do(c *http.Client, q *http.Request) (*Answer, error) {
 	r, err := c.Do(q)
 	if err != nil {
 		return nil, err
 	}
 	defer r.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(r.Body, bodyMax+1))
+	body, err := io.ReadAll(io.LimitReader(r.Body, bodyBytesMax+1))
 	if err != nil {
 		return nil, fmt.Errorf("%s %s: %w", q.Method, q.URL.Redacted(), err)
 	}
-	if len(body) > bodyMax {
-		return nil, fmt.Errorf("%s %s: %w", q.Method, q.URL.Redacted(), errors.New("the answer has more than 64 KiB, so it is not a register's; correct the address"))
+	if len(body) > bodyBytesMax {
+		err := errors.New("the answer has more than 64 KiB, so it is not a register's; correct the address")
+		return nil, fmt.Errorf("%s %s: %w", q.Method, q.URL.Redacted(), err)
 	}
 	return &Answer{r.StatusCode, r.Header, body}, nil
 }
 
-// Plain returns the text of a server for an error: on one line, and not too long.
-func Plain(text string) string {
-	text = strings.Join(strings.FieldsFunc(text, func(c rune) bool { return unicode.IsSpace(c) || !unicode.IsPrint(c) }), " ")
+// Sanitize prepares a server's text for an error message: it makes one printable line, and cuts it
+// after 300 bytes.
+func Sanitize(text string) string {
+	words := strings.FieldsFunc(text, func(c rune) bool { return unicode.IsSpace(c) || !unicode.IsPrint(c) })
+	text = strings.Join(words, " ")
 	if len(text) > 300 {
 		text = strings.ToValidUTF8(text[:300], "") + "..."
 	}

@@ -20,7 +20,7 @@ func TestConnectionOfItsOwn(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if a, err := Do(Direct(http.Client{Transport: transport}), q); err != nil || string(a.Body) != "HTTP/1.1" {
+	if a, err := Do(WithoutRedirects(http.Client{Transport: transport}), q); err != nil || string(a.Body) != "HTTP/1.1" {
 		t.Errorf("%+v, %v; want HTTP/1.1, where each request has its connection", a, err)
 	}
 }
