@@ -16,14 +16,16 @@ import (
 
 var rounds = flag.Int("rounds", 0, "how many more things happen to the StatefulSet, by chance")
 
-// What Kubernetes does to the pods of the manifest, with real processes: all are started at once, or one after the other; an update
-// restarts each; all come back with other addresses; a volume is lost; all but one are killed. Nobody helps, and the data stays.
+// What Kubernetes does to the pods of the manifest, with real processes: all are started at once,
+// or one after the other; an update restarts each; all come back with other addresses; a volume is
+// lost; all but one are killed. Nobody helps, and the data stays.
 //
 // The long version is go test ./examples/kubernetes -run TestStatefulSet -rounds 50 -timeout 1h.
 func TestStatefulSet(t *testing.T) {
 	s := newSet(t, 3)
 
-	// With podManagementPolicy OrderedReady the second pod would wait for the first, which says for whom it waits itself.
+	// With podManagementPolicy OrderedReady the second pod would wait for the first, which says for
+	// whom it waits itself.
 	first := s.pods[0]
 	first.start()
 	first.await("/chubby/readyz", "the names of the others", func(status int, text string) bool {
@@ -81,7 +83,8 @@ func (s *set) ready() {
 	}
 }
 
-// update restarts the pods as a rolling update does: the last first, and each when the one before is ready.
+// update restarts the pods as a rolling update does: the last first, and each when the one before
+// is ready.
 func (s *set) update() {
 	s.t.Helper()
 	for i := len(s.pods) - 1; i >= 0; i-- {
@@ -100,7 +103,8 @@ func (s *set) move() {
 	s.parallel()
 }
 
-// loseVolume takes a pod with its volume. It comes back with an empty one, and in the end the cell has three voters again.
+// loseVolume takes a pod with its volume. It comes back with an empty one, and in the end the cell
+// has three voters again.
 func (s *set) loseVolume(i int) {
 	s.t.Helper()
 	p := s.pods[i]
@@ -110,7 +114,7 @@ func (s *set) loseVolume(i int) {
 	}
 	p.start()
 	p.ready()
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), stepTimeout)
 	defer cancel()
 	c := s.dial(ctx)
 	defer c.Close()
@@ -131,7 +135,8 @@ func (s *set) loseVolume(i int) {
 	}
 }
 
-// killAllBut kills the other pods. The one that is left cannot answer calls, and stays in service all the same. Then they come back.
+// killAllBut kills the other pods. The one that is left cannot answer calls, and stays in service
+// all the same. Then they come back.
 func (s *set) killAllBut(left int) {
 	s.t.Helper()
 	for i, p := range s.pods {
@@ -171,7 +176,7 @@ func (s *set) dial(ctx context.Context) *chubby.Client {
 // write writes one file more, and finds all that were written before.
 func (s *set) write(what string) {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), stepTimeout)
 	defer cancel()
 	c := s.dial(ctx)
 	defer c.Close()

@@ -1,11 +1,13 @@
-// Command metrics hands what a node measures to the client libraries of Prometheus and of OpenTelemetry.
+// Command metrics exports a node's metrics through the client libraries of Prometheus and of
+// OpenTelemetry.
 //
 //	go -C examples/metrics run .
 //
-// It opens a cell of one node, writes to it, and prints some of what both libraries then have. Take prometheus.go or otel.go
-// into a program that has such a library already. One that has none serves chubbyhttp's /metrics and needs neither.
+// It opens a cell of one node, writes to it, and prints some of the metrics that both libraries
+// then have. If your program already uses one of these libraries, copy prometheus.go or otel.go
+// into it. Other programs can serve chubbyhttp's /metrics and need neither file.
 //
-// The module is one of its own so that the library needs none of them.
+// This example is a separate module, so that chubby does not depend on these libraries.
 package main
 
 import (
@@ -56,11 +58,13 @@ func run(out io.Writer) error {
 	}
 	for _, f := range families {
 		if f.GetName() == "chubby_has_leader" {
-			fmt.Fprintf(out, "Prometheus has %d metrics; %s is %v\n", len(families), f.GetName(), f.GetMetric()[0].GetGauge().GetValue())
+			fmt.Fprintf(out, "Prometheus has %d metrics; %s is %v\n",
+				len(families), f.GetName(), f.GetMetric()[0].GetGauge().GetValue())
 		}
 	}
 
-	// OpenTelemetry: give the producer to the reader that exports, such as metric.NewPeriodicReader.
+	// OpenTelemetry: give the producer to the reader that exports, such as
+	// metric.NewPeriodicReader.
 	reader := metric.NewManualReader(metric.WithProducer(producer{node, opened}))
 	provider := metric.NewMeterProvider(metric.WithReader(reader))
 	defer provider.Shutdown(ctx)
@@ -70,7 +74,8 @@ func run(out io.Writer) error {
 	}
 	for _, m := range all.ScopeMetrics[0].Metrics {
 		if h, ok := m.Data.(metricdata.Histogram[float64]); ok {
-			fmt.Fprintf(out, "OpenTelemetry has %d metrics; %s counted %d writes\n", len(all.ScopeMetrics[0].Metrics), m.Name, h.DataPoints[0].Count)
+			fmt.Fprintf(out, "OpenTelemetry has %d metrics; %s counted %d writes\n",
+				len(all.ScopeMetrics[0].Metrics), m.Name, h.DataPoints[0].Count)
 		}
 	}
 	return nil

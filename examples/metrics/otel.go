@@ -11,10 +11,10 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// producer gives a reader of OpenTelemetry what a node measures: pass it with metric.WithProducer.
+// producer gives a node's metrics to a reader of OpenTelemetry. Pass it with metric.WithProducer.
 type producer struct {
 	node  *chubby.Node
-	since time.Time // when the node was opened: its counters begin there
+	since time.Time // when the node was opened and its counters began
 }
 
 func (p producer) Produce(context.Context) ([]metricdata.ScopeMetrics, error) {
@@ -30,12 +30,12 @@ func (p producer) Produce(context.Context) ([]metricdata.ScopeMetrics, error) {
 		if n := len(scope.Metrics); n == 0 || scope.Metrics[n-1].Name != m.Name {
 			scope.Metrics = append(scope.Metrics, metricdata.Metrics{Name: m.Name, Description: m.Help})
 		}
-		to := &scope.Metrics[len(scope.Metrics)-1] // those of one name follow each other
+		to := &scope.Metrics[len(scope.Metrics)-1] // metrics with the same name are adjacent
 		switch m.Kind {
 		case chubby.Histogram:
 			data, _ := to.Data.(metricdata.Histogram[float64])
 			data.Temporality = metricdata.CumulativeTemporality
-			data.DataPoints = append(data.DataPoints, histogram(m, set, p.since, now))
+			data.DataPoints = append(data.DataPoints, convertHistogram(m, set, p.since, now))
 			to.Data = data
 		case chubby.Counter:
 			data, _ := to.Data.(metricdata.Sum[float64])
@@ -51,9 +51,18 @@ func (p producer) Produce(context.Context) ([]metricdata.ScopeMetrics, error) {
 	return []metricdata.ScopeMetrics{scope}, nil
 }
 
-// histogram counts each bucket alone, as OpenTelemetry does, and in one more what is above all bounds.
-func histogram(m chubby.Metric, set attribute.Set, since, now time.Time) metricdata.HistogramDataPoint[float64] {
-	p := metricdata.HistogramDataPoint[float64]{Attributes: set, StartTime: since, Time: now, Count: m.Count, Sum: m.Value}
+// convertHistogram converts chubby's cumulative buckets to OpenTelemetry's, which each count only
+// their own range. One more bucket counts the values above all bounds.
+func convertHistogram(
+	m chubby.Metric, set attribute.Set, since, now time.Time,
+) metricdata.HistogramDataPoint[float64] {
+	p := metricdata.HistogramDataPoint[float64]{
+		Attributes: set,
+		StartTime:  since,
+		Time:       now,
+		Count:      m.Count,
+		Sum:        m.Value,
+	}
 	below := uint64(0)
 	for _, b := range m.Buckets {
 		p.Bounds = append(p.Bounds, b.Most)

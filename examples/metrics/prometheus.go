@@ -6,10 +6,10 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// collector gives a registry of Prometheus what a node measures, each time the registry is read.
+// collector gives a node's metrics to a Prometheus registry, each time the registry is read.
 type collector struct{ node *chubby.Node }
 
-// Describe says nothing beforehand: some metrics are there only while the node leads its cell.
+// Describe declares no metrics, because some metrics exist only while the node leads its cell.
 func (c collector) Describe(chan<- *prometheus.Desc) {}
 
 func (c collector) Collect(out chan<- prometheus.Metric) {

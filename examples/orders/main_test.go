@@ -37,7 +37,8 @@ func order(t *testing.T, addr net.Addr, number int) (by string) {
 	return m[2]
 }
 
-// Orders are numbered without a gap wherever they arrive, while the leader stops and another replica takes over.
+// Orders are numbered without a gap wherever they arrive, while the leader stops and another
+// replica takes over.
 func TestOrders(t *testing.T) {
 	cell := chubbytest.NewCell(t, 3)
 	defer http.DefaultClient.CloseIdleConnections()

@@ -38,7 +38,8 @@ func (d *database) open(t *testing.T) *sql.DB {
 	return db
 }
 
-// databases returns those that there are here: SQLite is a part of this program, others are started if they are installed.
+// databases returns those that there are here: SQLite is a part of this program, others are started
+// if they are installed.
 func databases(t *testing.T) map[string]*database {
 	levels := []sql.IsolationLevel{sql.LevelDefault, sql.LevelReadUncommitted, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable}
 	mysql := func(source string) *database {
@@ -66,7 +67,8 @@ type server struct {
 	as       *syscall.SysProcAttr
 }
 
-// newServer returns nil if there is no such program. Servers do not run as root, so root runs them as account.
+// newServer returns nil if there is no such program. Servers do not run as root, so root runs them
+// as account.
 func newServer(t *testing.T, program, elsewhere, account string) *server {
 	found, err := exec.LookPath(program)
 	if err != nil {
@@ -114,7 +116,8 @@ func (s *server) run(t *testing.T, name string, args ...string) {
 	}
 }
 
-// postgres starts a PostgreSQL of its own and returns the directory of its socket, or "" if none is installed.
+// postgres starts a PostgreSQL of its own and returns the directory of its socket, or "" if none is
+// installed.
 func postgres(t *testing.T) string {
 	s := newServer(t, "initdb", "/usr/lib/postgresql/*/bin/initdb", "postgres")
 	if s == nil {

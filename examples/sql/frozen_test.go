@@ -56,8 +56,8 @@ func oldLeader(source string, bounded bool) error {
 	})
 }
 
-// A leader gets SIGSTOP inside Do. With NewPostgres its successor works while it is still frozen, and
-// its own work is never committed. With New the successor waits for it.
+// A leader gets SIGSTOP inside Do. With NewPostgres its successor works while it is still frozen,
+// and its own work is never committed. With New the successor waits for it.
 func TestFrozenLeader(t *testing.T) {
 	socket := postgres(t)
 	if socket == "" {
@@ -85,7 +85,8 @@ func TestFrozenLeader(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), wait)
 			defer cancel()
 			began := time.Now()
-			// The successor's own bound is long, so that a slow machine does not end its transaction.
+			// The successor's own bound is long, so that a slow machine does not end its
+			// transaction.
 			successor := sqlfence.NewPostgres("local", "/payer", time.Hour)
 			err := successor.Do(ctx, db, holder(1, 7), func(tx *sql.Tx) error { return write(tx, holder(1, 7)) })
 			t.Logf("the successor, after %v: %v", time.Since(began).Round(time.Millisecond), err)

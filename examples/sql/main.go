@@ -2,8 +2,9 @@
 //
 //	go -C examples/sql run .
 //
-// You see two leaders pay out of one account, one after the other. Then the first one comes back too late, and is refused. Package
-// fence/sqlfence does the work; it runs with PostgreSQL, MySQL and MariaDB too.
+// You see two leaders pay out of one account, one after the other. Then the first one comes back
+// too late, and is refused. Package fence/sqlfence does the work; it runs with PostgreSQL, MySQL
+// and MariaDB too.
 package main
 
 import (
@@ -29,8 +30,9 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	db.SetMaxOpenConns(1) // each connection would have a memory of its own
-	for _, s := range []string{sqlfence.Schema, "CREATE TABLE account (balance BIGINT)", "INSERT INTO account VALUES (100)"} {
+	db.SetMaxOpenConns(1) // each connection would have its own in-memory database
+	setup := []string{sqlfence.Schema, "CREATE TABLE account (balance BIGINT)", "INSERT INTO account VALUES (100)"}
+	for _, s := range setup {
 		if _, err := db.Exec(s); err != nil {
 			log.Fatal(err)
 		}

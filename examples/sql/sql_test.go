@@ -30,7 +30,8 @@ func write(tx *sql.Tx, s fence.Sequencer) error {
 	return err
 }
 
-// do is Guard.Do at an isolation level. It repeats a transaction that the database has ended, as a program has to.
+// do is Guard.Do at an isolation level. It repeats a transaction that the database has ended, as a
+// program has to.
 func do(t *testing.T, db *sql.DB, level sql.IsolationLevel, s fence.Sequencer) error {
 	if level == sql.LevelDefault {
 		return guard.Do(t.Context(), db, s, func(tx *sql.Tx) error { return write(tx, s) })
@@ -56,8 +57,9 @@ func do(t *testing.T, db *sql.DB, level sql.IsolationLevel, s fence.Sequencer) e
 	}
 }
 
-// Of many that write at once, beginning with a table that has no row yet, none comes after its successor. A holder that was paused, in
-// its transaction or between two, comes back and changes nothing that a newer one has seen.
+// Of many that write at once, beginning with a table that has no row yet, none comes after its
+// successor. A holder that was paused, in its transaction or between two, comes back and changes
+// nothing that a newer one has seen.
 func TestFenced(t *testing.T) {
 	for name, d := range databases(t) {
 		for _, level := range d.levels {
@@ -133,7 +135,8 @@ func ordered(t *testing.T, db *sql.DB, want int) {
 	}
 }
 
-// When the first transactions of a lock come at once, from several processes, one of them adds its row and none fails.
+// When the first transactions of a lock come at once, from several processes, one of them adds its
+// row and none fails.
 func firsts(t *testing.T, d *database) {
 	var all [4]*sql.DB
 	for i := range all {

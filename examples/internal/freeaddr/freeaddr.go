@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// New finds an address of this machine at which nobody listens. Systems do not give its port to programs that ask for any, so it stays
-// free until it is used, and between two starts.
+// New returns a free loopback address. Its port is below the range from which the system assigns
+// ports, so it stays free until the test uses it, and between two starts of a program.
 func New(t testing.TB) string {
 	t.Helper()
 	for range 1000 {
