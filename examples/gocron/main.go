@@ -19,10 +19,13 @@ func main() {
 	if len(os.Args) != 2 {
 		log.Fatal("usage: gocron a|b|c")
 	}
-	id, peers := os.Args[1], map[string]string{"a": "127.0.0.1:7101", "b": "127.0.0.1:7102", "c": "127.0.0.1:7103"}
+	id := os.Args[1]
+	peers := map[string]string{"a": "127.0.0.1:7101", "b": "127.0.0.1:7102", "c": "127.0.0.1:7103"}
 	node, err := chubby.Open(chubby.Options{
-		ID: id, Listen: peers[id], Peers: peers,
-		Dir:            "state-" + id, // its own, and kept: a process that comes back without it is a stranger to the others
+		ID:             id,
+		Listen:         peers[id],
+		Peers:          peers,
+		Dir:            "state-" + id, // one directory for each process; keep it across restarts
 		ReleaseOnCrash: true,          // a process that crashes in a job does not hold up the next run
 		Logger:         slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 	})
@@ -44,7 +47,9 @@ func main() {
 		log.Fatal(err)
 	}
 	report := gocron.NewTask(func() { fmt.Println(time.Now().Format(time.TimeOnly), "report, by", id) })
-	if _, err := scheduler.NewJob(gocron.DurationJob(every), report, gocron.WithName("report"), gocron.WithDistributedJobLocker(once)); err != nil {
+	_, err = scheduler.NewJob(gocron.DurationJob(every), report,
+		gocron.WithName("report"), gocron.WithDistributedJobLocker(once))
+	if err != nil {
 		log.Fatal(err)
 	}
 	scheduler.Start()

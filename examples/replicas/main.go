@@ -1,11 +1,13 @@
-// Command replicas is a service of three processes. One of them works, and the others wait to take over.
+// Command replicas is a service of three processes. One of them works, and the others wait to take
+// over.
 //
 //	go build -o bin/ ./examples/replicas
 //	cd bin
 //	for id in a b c; do ./replicas $id 2>$id.log & done
 //
-// The leader prints a line every second, with the number of its process. End it with kill -9 and that number, and another
-// process continues with a larger fencing token: on Linux at once, elsewhere within 3 s. docs/guide.md has a whole service.
+// The leader prints a line every second, with the number of its process. End it with kill -9 and
+// that number, and another process continues with a larger fencing token: on Linux at once,
+// elsewhere within 3 s. docs/guide.md has a whole service.
 package main
 
 import (
@@ -25,7 +27,7 @@ import (
 )
 
 func main() {
-	// On three machines: their addresses, and a Secret in the options below.
+	// On three machines, put their addresses here and add a Secret to the options below.
 	peers := map[string]string{"a": "127.0.0.1:7201", "b": "127.0.0.1:7202", "c": "127.0.0.1:7203"}
 	if len(os.Args) != 2 || peers[os.Args[1]] == "" {
 		log.Fatal("usage: replicas a|b|c")
@@ -37,13 +39,16 @@ func main() {
 	}
 }
 
-// run is one process of the service, until ctx ends.
+// run runs one process of the service until ctx ends.
 func run(ctx context.Context, id string, peers map[string]string, dir string, out io.Writer) error {
 	node, err := chubby.Open(chubby.Options{
-		ID: id, Listen: peers[id], Peers: peers,
-		Dir:            filepath.Join(dir, "state-"+id), // keep it: without its data the process is a stranger to the others
-		ReleaseOnCrash: true,                            // on Linux, a killed leader is replaced at once
-		SessionLease:   2 * time.Second,                 // elsewhere after this time; 12 s by default
+		ID:     id,
+		Listen: peers[id],
+		Peers:  peers,
+		// Keep this directory: without its data, the others do not recognize the process.
+		Dir:            filepath.Join(dir, "state-"+id),
+		ReleaseOnCrash: true,            // on Linux, a killed leader is replaced at once
+		SessionLease:   2 * time.Second, // elsewhere after this time; 12 s by default
 		Logger:         slog.Default(),
 	})
 	if err != nil {
@@ -54,7 +59,7 @@ func run(ctx context.Context, id string, peers map[string]string, dir string, ou
 		for {
 			fmt.Fprintf(out, "%s works: process %d, fencing token %v\n", id, os.Getpid(), l.Sequencer())
 			select {
-			case <-ctx.Done(): // before another process can lead
+			case <-ctx.Done(): // ctx ends before another process can lead
 				return ctx.Err()
 			case <-time.After(time.Second):
 			}
