@@ -10,10 +10,11 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// Copy copies the files of a closed node to a directory that does not exist yet. Nobody can open the node meanwhile, and nothing in
-// dir changes. What cannot be read of a damaged disk is zero in the copy.
+// Copy copies the files of a closed node to a directory that does not exist yet. Nobody can open
+// the node meanwhile, and nothing in dir changes. Unreadable parts of a file are zeros in the copy.
 //
-// It returns ErrInUse while the node is open, and the errors of the file system. After an error there is no copy.
+// It returns ErrInUse while the node is open, and the errors of the file system. After an error
+// there is no copy.
 func Copy(dir, to string) (err error) {
 	release, err := lockFile(filepath.Join(dir, LogFileName))
 	if err != nil {
@@ -34,16 +35,18 @@ func Copy(dir, to string) (err error) {
 	}()
 	for _, f := range files {
 		if !f.Type().IsRegular() {
-			continue // a node has none: what is there is somebody else's, or was left by a Restore
+			continue // not a file of the node; perhaps left by a Restore
 		}
-		if err := errors.Join(copyFile(filepath.Join(dir, f.Name()), filepath.Join(to, f.Name())), syncPath(filepath.Join(to, f.Name()))); err != nil {
+		target := filepath.Join(to, f.Name())
+		if err := errors.Join(copyFile(filepath.Join(dir, f.Name()), target), syncFile(target)); err != nil {
 			return err
 		}
 	}
 	return errors.Join(syncDir(to), syncDir(filepath.Dir(to)))
 }
 
-// lockFile takes bolt's lock on a file as a reader does. A file that bolt cannot read has no lock, and no node opens it.
+// lockFile takes bolt's shared lock on a file. If bolt cannot read the file, it succeeds without a
+// lock, since no node can open that file either.
 func lockFile(path string) (release func() error, err error) {
 	if _, err := os.Stat(path); err != nil {
 		return nil, err
@@ -58,20 +61,21 @@ func lockFile(path string) (release func() error, err error) {
 	return db.Close, nil
 }
 
-// copyFile copies a file that may be missing, or unreadable in places: whoever opens the copy finds that out.
+// copyFile copies a file. It skips a missing file, and writes zeros for unreadable pages. Opening
+// the copy then reports the damage.
 func copyFile(from, to string) error {
-	f, size, err := openSized(from)
+	f, size, err := openWithSize(from)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // nothing was written
+	defer func() { _ = f.Close() }() // the file was only read
 	c, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(c, io.NewSectionReader(readablePages{f}, 0, size))
+	_, err = io.Copy(c, io.NewSectionReader(lenientReader{f}, 0, size))
 	return errors.Join(err, c.Close())
 }

@@ -11,8 +11,10 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// A copy opens as the node that it was made of, which is untouched. There is none of a node that runs.
+// A copy opens as the node that it was made of, which is untouched. There is none of a node that
+// runs.
 func TestCopy(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "node")
 	to := dir + ".copy"
 	c := Config{Dir: dir, ID: "n1", Cell: "c"}

@@ -4,5 +4,6 @@ package storage
 
 import "golang.org/x/sys/unix"
 
-// pieceBytes is the size in which statfs counts. What the file system likes to be read in is another field here.
-func pieceBytes(st *unix.Statfs_t) int64 { return int64(st.Bsize) }
+// statfsBlockBytes returns the unit of statfs's block counts. On these systems that is Bsize; the
+// preferred I/O size is another field.
+func statfsBlockBytes(st *unix.Statfs_t) int64 { return int64(st.Bsize) }

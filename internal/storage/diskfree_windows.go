@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// FreeBytes is what the disk of dir has left for this user.
+// FreeBytes returns the free space of dir's disk for this user.
 func FreeBytes(dir string) (int64, error) {
 	var free uint64
 	p, err := windows.UTF16PtrFromString(dir)

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// What Close notes is there at the next start, until something else is noted. Sessions of another epoch are none of this cell.
+// What Close notes is there at the next start, until something else is noted. Sessions of another
+// epoch are none of this cell.
 func TestNoteEnded(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)

@@ -15,48 +15,51 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// foundLog is what the pages of a damaged log.db and its journal still have, free pages included.
+// foundLog collects the records and entries that can be read from a damaged log.db and its journal,
+// including their free pages.
 type foundLog struct {
-	records  map[string][]byte // sealed, the newest of each
-	journals map[string]bool   // ids of the log's own
+	records  map[string][]byte // the newest version of each record, with its checksum
+	journals map[string]bool   // ids of the journals that log.db names or once named
 	entries  map[uint64][]*foundEntry
 }
 
-// span is where a value is in a file.
-type span struct {
+// fileSpan is the position and size of a value in a file.
+type fileSpan struct {
 	at   int64
 	size int
 }
 
-// foundEntry is an entry that was found, perhaps one that was replaced.
+// foundEntry is a log entry that was found in a damaged directory. Raft may have replaced it since.
 type foundEntry struct {
 	index, term uint64
 	sum, chain  uint64
-	span                    // of its stored form in log.db
-	entry       *raft.Log   // nil unless it was found in the journal
-	before      *foundEntry // the one that it follows, if that was found too
-	begins      uint64      // index of the first one in this run
+	fileSpan                // where log.db has the encoded entry
+	entry       *raft.Log   // set only for an entry from the journal
+	previous    *foundEntry // the preceding entry, if that was found too
+	runStart    uint64      // index of the first entry of this entry's unbroken run
 }
 
-func (r *foundLog) inLog(key, value []byte, at int64) {
+// addBoltValue adds a value from a page of log.db, if it is an intact entry or record.
+func (r *foundLog) addBoltValue(key, value []byte, at int64) {
 	if e, ok := parseBoltEntry(value); ok && bytes.Equal(key, binary.BigEndian.AppendUint64(nil, e.Index)) {
-		r.add(e, foundEntry{span: span{at, len(value)}})
+		r.addEntry(e, foundEntry{fileSpan: fileSpan{at, len(value)}})
 		return
 	}
-	b, ok := openRecord(value)
+	b, ok := unsealRecord(value)
 	switch name := string(key); {
 	case !ok:
 	case name == string(keyJournal):
 		r.journals[string(b)] = true
 	default:
-		if old, ok := r.records[name]; !ok || newerRecord(name, value, old) {
+		if old, ok := r.records[name]; !ok || isNewerRecord(name, value, old) {
 			r.records[name] = bytes.Clone(value)
 		}
 	}
 }
 
-// inJournal adds what is in the journal, also what has moved to log.db: it may be damaged there.
-func (r *foundLog) inJournal(path string) error {
+// addJournal adds the entries of the journal at path. It includes those that were moved to log.db,
+// because they may be damaged there.
+func (r *foundLog) addJournal(path string) error {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -64,82 +67,88 @@ func (r *foundLog) inJournal(path string) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // nothing was written
+	defer func() { _ = f.Close() }() // the file was only read
 	for id := range r.journals {
 		if len(id) != 8 {
 			continue
 		}
 		id := binary.BigEndian.Uint64([]byte(id))
-		side, err := checkJournalHeader(readablePages{f}, id)
+		side, err := checkJournalHeader(lenientReader{f}, id)
 		if err != nil {
-			side = journalSide
+			side = journalSideBytes
 		}
-		records, err := scanJournal(readablePages{f}, id, side)
+		records, err := scanJournal(lenientReader{f}, id, side)
 		if err != nil {
 			return err
 		}
 		for _, record := range records {
 			for _, e := range record.logs {
-				r.add(e, foundEntry{entry: e})
+				r.addEntry(e, foundEntry{entry: e})
 			}
 		}
 	}
 	return nil
 }
 
-// add keeps an entry if it is what was stored, and not there yet.
-func (r *foundLog) add(e *raft.Log, found foundEntry) {
+// addEntry keeps an entry if its checksum is right and it was not found before.
+func (r *foundLog) addEntry(e *raft.Log, found foundEntry) {
 	if len(e.Extensions) != 16 || binary.BigEndian.Uint64(e.Extensions) != entrySum(e.Index, e.Term, e.Type, e.Data) {
 		return
 	}
-	found.index, found.term, found.sum, found.chain = e.Index, e.Term, binary.BigEndian.Uint64(e.Extensions), binary.BigEndian.Uint64(e.Extensions[8:])
+	found.index, found.term = e.Index, e.Term
+	found.sum, found.chain = binary.BigEndian.Uint64(e.Extensions), binary.BigEndian.Uint64(e.Extensions[8:])
 	if slices.ContainsFunc(r.entries[e.Index], func(o *foundEntry) bool { return o.chain == found.chain }) {
 		return
 	}
 	r.entries[e.Index] = append(r.entries[e.Index], &found)
 }
 
-// run gives the entries with which the log goes on behind a snapshot, 0 = there is none, as far as they follow each other without a
-// gap. Of several logs, of which one has replaced another, it is the newest: raft's own rule for that is term, then index.
-func (r *foundLog) run(covered, term uint64) (run []*foundEntry) {
+// newestRun returns the unbroken run of entries that follows the snapshot with the last index
+// covered and the given term. covered is 0 if there is no snapshot. If raft has replaced one run by
+// another, newestRun chooses as raft's voters do: by the last term, and then by the last index.
+func (r *foundLog) newestRun(covered, term uint64) (newestRun []*foundEntry) {
 	var last *foundEntry
 	for _, index := range slices.Sorted(maps.Keys(r.entries)) {
 		for _, e := range r.entries[index] {
-			e.begins = index
+			e.runStart = index
 			for _, b := range r.entries[index-1] {
 				if chainSum(b.chain, e.sum) == e.chain {
-					e.before, e.begins = b, b.begins
+					e.previous, e.runStart = b, b.runStart
 				}
 			}
 			if index == covered && e.term != term {
-				e.begins = math.MaxUint64 // the snapshot replaced this log
+				e.runStart = math.MaxUint64 // the snapshot replaced this log
 			}
-			if index > covered && e.begins <= covered+1 && (last == nil || cmp.Or(cmp.Compare(e.term, last.term), cmp.Compare(e.index, last.index)) > 0) {
+			if index <= covered || e.runStart > covered+1 {
+				continue // its run does not continue the snapshot
+			}
+			if last == nil || cmp.Or(cmp.Compare(e.term, last.term), cmp.Compare(e.index, last.index)) > 0 {
 				last = e
 			}
 		}
 	}
-	for e := last; e != nil && e.index > covered; e = e.before {
-		run = append(run, e)
+	for e := last; e != nil && e.index > covered; e = e.previous {
+		newestRun = append(newestRun, e)
 	}
-	slices.Reverse(run)
-	return run
+	slices.Reverse(newestRun)
+	return newestRun
 }
 
 func (r *foundLog) vote() voteRecord {
-	b, _ := openRecord(r.records[string(keyVote)])
+	b, _ := unsealRecord(r.records[string(keyVote)])
 	v, _ := decodeVote(b)
 	return v
 }
 
 func (r *foundLog) mark() markRecord {
-	b, _ := openRecord(r.records[string(keyMark)])
+	b, _ := unsealRecord(r.records[string(keyMark)])
 	m, _ := decodeMark(b)
 	return m
 }
 
-// newerRecord reports whether a record was written after another one of the same name, both sealed. What it goes by only grows.
-func newerRecord(name string, a, b []byte) bool {
+// isNewerRecord reports whether record a was written after record b. Both have the given name, and
+// still have their checksums. It compares fields that only grow.
+func isNewerRecord(name string, a, b []byte) bool {
 	a, b = a[8:], b[8:]
 	switch name {
 	case string(keyIdentity):

@@ -75,9 +75,9 @@ func TestLogTailSettles(t *testing.T) {
 		"vote":          func(s *Store) { _ = s.Stable().Set([]byte(raftVoteCand), []byte("n2")) },
 		"configuration": func(s *Store) { _ = s.Logs().StoreLogs([]*raft.Log{{Index: 5, Term: 1, Type: raft.LogConfiguration}}) },
 		"giant": func(s *Store) {
-			_ = s.Logs().StoreLogs([]*raft.Log{{Index: 5, Term: 1, Data: make([]byte, tailBytes)}})
+			_ = s.Logs().StoreLogs([]*raft.Log{{Index: 5, Term: 1, Data: make([]byte, tailAppendBytesMax)}})
 		},
-		"many":   func(s *Store) { _ = s.Logs().StoreLogs(entries(5, 2+tailEntries, 1)) },
+		"many":   func(s *Store) { _ = s.Logs().StoreLogs(entries(5, 2+tailEntriesMax, 1)) },
 		"suffix": func(s *Store) { _ = s.Logs().DeleteRange(3, 4) },
 		"prefix": func(s *Store) { _ = s.Logs().DeleteRange(1, 2) },
 		"close":  func(s *Store) { _ = s.Close() },
@@ -113,7 +113,7 @@ func TestLogTailFails(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Wait() // the first write is with the disk
-		s.c.InjectError = func(string) error { return broken }
+		s.config.InjectError = func(string) error { return broken }
 		if err := s.Logs().StoreLogs(entries(5, 5, 1)); err != nil {
 			t.Fatal(err)
 		}

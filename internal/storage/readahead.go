@@ -7,34 +7,37 @@ import (
 	"sort"
 )
 
-// readAhead says which parts of a bolt file a transaction is about to use.
+// readAhead describes the parts of a bolt file that a transaction is about to use, and reads them
+// into the page cache.
 //
-// Bolt sees its file through mapped memory. If a page must come from a disk that hangs, the thread that needs the page stands still.
-// Go takes that thread for one that computes, so the garbage collector waits for it, and all other goroutines wait for the collector.
-// Nobody waits for a thread that hangs in an ordinary read. So the pages are first read by ordinary calls, and then the kernel has
-// them. It hardly ever drops one again in the moment between.
+// Bolt accesses its file through mapped memory. If a page must come from a hanging disk, the thread
+// blocks in a page fault. Go treats that thread as running, so the garbage collector waits for it,
+// and all other goroutines wait for the collector. A thread that hangs in an ordinary read blocks
+// nobody else. So the pages are first read by ordinary calls. The kernel hardly ever evicts one in
+// the moment before bolt uses it.
 //
-// readAhead only reads, and reports no damage: bolt does, right after it. Beside a writer it may read an outdated page.
+// readAhead only reads, and ignores damage, which bolt reports right afterwards. During a
+// concurrent write it may read an outdated page.
 type readAhead struct {
-	bucket   []byte // nil = none
-	from, to []byte // keys in it
-	writes   bool   // the list of free pages, too
-	deletes  bool   // the keys go; bolt may join what is left with the pages beside it
+	bucket   []byte // the bucket that the transaction uses; nil for none
+	from, to []byte // the range of keys that the transaction uses
+	writes   bool   // the transaction writes, so it needs the list of free pages
+	deletes  bool   // the keys are deleted, so bolt may merge the neighbouring pages
 
-	file     io.ReaderAt
-	pageSize int64
-	left     uint64 // pages that it may yet read: a damaged tree need not end
-	page     []byte
+	file      io.ReaderAt
+	pageSize  int64
+	pagesLeft uint64 // pages left to read at most, since a damaged tree may have cycles
+	page      []byte
 }
 
-// Bolt uses all or some of the pages that belong together.
+// These constants say which overflow pages of a bolt page are read ahead.
 const (
 	allPages = iota
-	keyPages // those with keys, which are beside their values
+	keyPages // only the overflow pages that hold keys
 )
 
-// lastKey is above all that are used.
-var lastKey = bytes.Repeat([]byte{0xff}, 9)
+// keyAboveAll sorts after every key in use, so it leads to the last page of a bucket.
+var keyAboveAll = bytes.Repeat([]byte{0xff}, 9)
 
 func (h *boltHandle) readAhead(r readAhead) {
 	var newest boltMetaPage
@@ -49,33 +52,34 @@ func (h *boltHandle) readAhead(r readAhead) {
 			newest = m
 		}
 	}
-	r.file, r.pageSize, r.left = h.file, int64(newest.pageSize), newest.pages
+	r.file, r.pageSize, r.pagesLeft = h.file, int64(newest.pageSize), newest.pages
 	r.page = make([]byte, r.pageSize)
 	if r.writes {
-		r.read(newest.freelist, allPages)
+		r.readPage(newest.freelist, allPages)
 	}
-	b = r.read(newest.root, allPages)
-	if len(b) == 0 || binary.NativeEndian.Uint16(b[8:]) != boltLeaf {
+	b = r.readPage(newest.root, allPages)
+	if len(b) == 0 || binary.NativeEndian.Uint16(b[8:]) != boltLeafPage {
 		return
 	}
-	for i := range elementsIn(b) {
+	for i := range countElements(b) {
 		e := b[boltPageHeader+i*boltElement:]
 		at, size := uint64(binary.NativeEndian.Uint32(e[4:])), uint64(binary.NativeEndian.Uint32(e[8:]))
 		if value := at + size; value+8 <= uint64(len(e)) && bytes.Equal(e[at:value], r.bucket) {
-			if root := binary.NativeEndian.Uint64(e[value:]); root != 0 { // else it is in this page
-				r.tree(root, allPages)
+			if root := binary.NativeEndian.Uint64(e[value:]); root != 0 { // 0: the bucket is inline
+				r.readSubtree(root, allPages)
 			}
 			return
 		}
 	}
 }
 
-// read gives a page, which is there until the next one is read, or nil. It reads a part of those that belong to it, too.
-func (r *readAhead) read(id uint64, part int) []byte {
-	if r.left == 0 || id > 1<<40 {
+// readPage returns page id, or nil if it cannot be read. The result is valid until the next call.
+// It also reads the page's overflow pages: all of them, or those with keys, as part says.
+func (r *readAhead) readPage(id uint64, part int) []byte {
+	if r.pagesLeft == 0 || id > 1<<40 {
 		return nil
 	}
-	r.left--
+	r.pagesLeft--
 	at := int64(id) * r.pageSize
 	if _, err := r.file.ReadAt(r.page, at); err != nil || binary.NativeEndian.Uint64(r.page) != id {
 		return nil
@@ -84,9 +88,9 @@ func (r *readAhead) read(id uint64, part int) []byte {
 	switch {
 	case more == 0:
 	case part == allPages:
-		_, _ = io.Copy(io.Discard, io.NewSectionReader(r.file, at+r.pageSize, min(more*r.pageSize, boltPageMost)))
+		_, _ = io.Copy(io.Discard, io.NewSectionReader(r.file, at+r.pageSize, min(more*r.pageSize, boltPageBytesMax)))
 	case part == keyPages:
-		for i := range elementsIn(r.page) { // a few large ones
+		for i := range countElements(r.page) { // an overflowing page has only a few large elements
 			e := boltPageHeader + i*boltElement
 			_, _ = r.file.ReadAt(make([]byte, 1), at+int64(e)+int64(binary.NativeEndian.Uint32(r.page[e+4:])))
 		}
@@ -94,14 +98,14 @@ func (r *readAhead) read(id uint64, part int) []byte {
 	return r.page
 }
 
-// tree reads what is below a page and leads to the keys.
-func (r *readAhead) tree(id uint64, part int) {
-	b := r.read(id, part)
-	if b == nil || binary.NativeEndian.Uint16(b[8:]) != boltBranch {
+// readSubtree reads page id, and the pages below it that lead to the keys from r.from to r.to.
+func (r *readAhead) readSubtree(id uint64, part int) {
+	b := r.readPage(id, part)
+	if b == nil || binary.NativeEndian.Uint16(b[8:]) != boltBranchPage {
 		return
 	}
-	n := elementsIn(b)
-	// child gives the one in which a key is or would be, -1 if it comes before all.
+	n := countElements(b)
+	// child returns the index of the child page that key belongs to, or -1 if key is before all.
 	child := func(key []byte) int {
 		return sort.Search(n, func(i int) bool {
 			e := b[boltPageHeader+i*boltElement:]
@@ -117,20 +121,20 @@ func (r *readAhead) tree(id uint64, part int) {
 		id   uint64
 		part int
 	}
-	var below []page // b is used again
+	var below []page // collected first, because reading a child overwrites b
 	for i := max(from-beside, 0); i <= min(max(to, 0)+beside, n-1); i++ {
 		p := page{binary.NativeEndian.Uint64(b[boltPageHeader+i*boltElement+8:]), part}
-		if r.deletes && i > from && i < to { // nothing of it is left, whose values would be copied
+		if r.deletes && i > from && i < to { // wholly deleted, so bolt copies none of its values
 			p.part = keyPages
 		}
 		below = append(below, p)
 	}
 	for _, p := range below {
-		r.tree(p.id, p.part)
+		r.readSubtree(p.id, p.part)
 	}
 }
 
-// elementsIn gives how many elements a page has, as far as they are on its first one.
-func elementsIn(b []byte) int {
+// countElements returns the number of elements of page b, limited to those whose headers fit in b.
+func countElements(b []byte) int {
 	return min(int(binary.NativeEndian.Uint16(b[10:])), (len(b)-boltPageHeader)/boltElement)
 }

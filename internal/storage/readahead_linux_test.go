@@ -13,8 +13,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Goal: no call of a running node waits for the disk in mapped memory, where it would hold up the whole process. Method: the kernel
-// forgets what it has of the file, and then counts the pages that it has to fetch for this thread while that touches memory.
+// Goal: no call of a running node waits for the disk in mapped memory, where it would hold up the
+// whole process. Method: the kernel forgets what it has of the file, and then counts the pages that
+// it has to fetch for this thread while that touches memory.
 func TestNoCallWaitsInMappedMemory(t *testing.T) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -25,7 +26,7 @@ func TestNoCallWaitsInMappedMemory(t *testing.T) {
 	}
 	defer func() { _ = log.Close() }()                                                              // nothing depends on it
 	logDB := (*bbolt.DB)(reflect.ValueOf(log.BoltStore).Elem().FieldByName("conn").UnsafePointer()) // raft-boltdb has no method for it
-	if err := emptySnapFile(filepath.Join(dir, snapFileName)); err != nil {
+	if err := createEmptySnapFile(filepath.Join(dir, snapFileName)); err != nil {
 		t.Fatal(err)
 	}
 	snaps, err := openSnapDir(dir, log)
@@ -55,7 +56,7 @@ func TestNoCallWaitsInMappedMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, name := range names {
-		if err := snaps.append(name, 0, chunks(100)); err != nil {
+		if err := snaps.appendChunks(name, 0, chunks(100)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -105,9 +106,11 @@ func TestNoCallWaitsInMappedMemory(t *testing.T) {
 			last, err := log.LastIndex()
 			return errors.Join(err, log.DeleteRange(last-90, last))
 		},
-		"a chunk":             func(try uint64) error { _, err := snaps.chunk("a", 30*try); return err },
-		"more of a snapshot":  func(try uint64) error { return snaps.append("b", 100+8*try, chunks(8)) },
-		"a complete snapshot": func(try uint64) error { return errors.Join(snaps.retain(), snaps.complete(names[2+try], []byte("x"))) },
+		"a chunk":            func(try uint64) error { _, err := snaps.readChunk("a", 30*try); return err },
+		"more of a snapshot": func(try uint64) error { return snaps.appendChunks("b", 100+8*try, chunks(8)) },
+		"a complete snapshot": func(try uint64) error {
+			return errors.Join(snaps.retainNewest(), snaps.complete(names[2+try], []byte("x")))
+		},
 	} {
 		// The program may have to fetch pages of its own.
 		n := int64(1)

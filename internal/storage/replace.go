@@ -9,22 +9,28 @@ import (
 	"slices"
 )
 
-// damagedSuffix is at the end of the names of files that a Recover has replaced.
+// damagedSuffix ends the names under which Recover keeps the files that it has replaced.
 const damagedSuffix = ".damaged"
 
-// replaceFiles gives the files in temp the names of those in dir, which stay under other ones. When it dies, or the power fails, a
-// Recover can begin anew. Each step is durable before the next:
+// replaceFiles moves the files in temp to dir, and keeps the files that they replace under other
+// names. If the process dies or the power fails, Recover can start again. Each step is durable
+// before the next:
 //
-//   - log.db gets its second name last. While it has both, the others are found under their new ones (interrupted).
-//   - The journal is replaced first. Open refuses it as that of another directory, until log.db is replaced, last of all.
+//   - log.db gets its second name last. While it has both names, the next Recover finds the other
+//     old files under their second names (findInterruptedRecover).
+//   - The journal is replaced first, and log.db last. In between, Open refuses the journal as that
+//     of another directory.
 func replaceFiles(dir, temp string) error {
 	names := []string{journalFileName, snapFileName, journalNoteName, LogFileName}
-	if interrupted(dir) == 0 {
+	if findInterruptedRecover(dir) == 0 {
 		n := 1
-		for ; slices.ContainsFunc(names, func(name string) bool { return exists(filepath.Join(dir, keptName(name, n))) }); n++ {
+		isTaken := func(name string) bool { return exists(filepath.Join(dir, damagedFileName(name, n))) }
+		for slices.ContainsFunc(names, isTaken) {
+			n++
 		}
 		for _, name := range names {
-			if err := errors.Join(keepFile(filepath.Join(dir, name), filepath.Join(dir, keptName(name, n))), syncDir(dir)); err != nil {
+			kept := filepath.Join(dir, damagedFileName(name, n))
+			if err := errors.Join(linkOrCopy(filepath.Join(dir, name), kept), syncDir(dir)); err != nil {
 				return err
 			}
 		}
@@ -41,20 +47,23 @@ func replaceFiles(dir, temp string) error {
 	return nil
 }
 
-// keptName is that of a file in a directory after the nth Recover that replaced its files.
-func keptName(name string, n int) string {
+// damagedFileName returns the name under which the nth Recover of a directory keeps the damaged
+// file name.
+func damagedFileName(name string, n int) string {
 	if n > 1 {
 		name = fmt.Sprint(name, ".", n)
 	}
 	return name + damagedSuffix
 }
 
-// interrupted gives the number of a Recover that died while it replaced the files, 0 if there is none.
-func interrupted(dir string) int {
+// findInterruptedRecover returns the number of a Recover that died while it replaced the files of
+// dir, or 0 if there is none.
+func findInterruptedRecover(dir string) int {
 	log, err := os.Stat(filepath.Join(dir, LogFileName))
 	for n := 1; err == nil; n++ {
 		var kept os.FileInfo
-		if kept, err = os.Stat(filepath.Join(dir, keptName(LogFileName, n))); err == nil && os.SameFile(log, kept) {
+		kept, err = os.Stat(filepath.Join(dir, damagedFileName(LogFileName, n)))
+		if err == nil && os.SameFile(log, kept) {
 			return n
 		}
 	}
@@ -66,11 +75,12 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// keepFile gives a file, if there is one, a second name, or a copy where the file system has no links.
-func keepFile(path, as string) error {
+// linkOrCopy gives the file at path the second name as, or copies it if the file system has no hard
+// links. It does nothing if the file does not exist.
+func linkOrCopy(path, as string) error {
 	err := os.Link(path, as)
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return errors.Join(copyFile(path, as), syncPath(as))
+	return errors.Join(copyFile(path, as), syncFile(as))
 }

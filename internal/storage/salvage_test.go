@@ -14,9 +14,10 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// Goal: of damaged data Recover takes all that can be read, and until it is done nothing has changed. Method: each thing that a
-// node needs is damaged in turn. Open refuses it and names Recover, before and after a Recover that died; what that finds is a
-// beginning of what was there, and what it leaves opens.
+// Goal: of damaged data Recover takes all that can be read, and until it is done nothing has
+// changed. Method: each thing that a node needs is damaged in turn. Open refuses it and names
+// Recover, before and after a Recover that died; what that finds is a beginning of what was there,
+// and what it leaves opens.
 func TestRecoverTakesWhatCanBeRead(t *testing.T) {
 	flip := func(b []byte) []byte { b[len(b)-1] ^= 1; return b }
 	gone := func([]byte) []byte { return nil }
@@ -27,12 +28,12 @@ func TestRecoverTakesWhatCanBeRead(t *testing.T) {
 		snapshot string // that counts
 		last     uint64 // entry that is left
 	}{
-		"entry behind the snapshots": {diskLog, func(_, _ string) string { return diskKey(55) }, flip, "newest", 54},
-		"entry that is gone":         {diskLog, func(_, _ string) string { return diskKey(55) }, gone, "newest", 54},
-		"the snapshot's last entry":  {diskLog, func(_, _ string) string { return diskKey(50) }, flip, "newest", 60},
-		"newest entry":               {diskLog, func(_, _ string) string { return diskKey(60) }, gone, "newest", 59},
-		"chunk of the newest":        {diskChunk, func(_, newest string) string { return newest + "\x00" + diskKey(1) }, flip, "older", 60},
-		"description of the newest":  {diskMeta, func(_, newest string) string { return newest }, flip, "older", 60},
+		"entry behind the snapshots": {tableLog, func(_, _ string) string { return encodeIndexKey(55) }, flip, "newest", 54},
+		"entry that is gone":         {tableLog, func(_, _ string) string { return encodeIndexKey(55) }, gone, "newest", 54},
+		"the snapshot's last entry":  {tableLog, func(_, _ string) string { return encodeIndexKey(50) }, flip, "newest", 60},
+		"newest entry":               {tableLog, func(_, _ string) string { return encodeIndexKey(60) }, gone, "newest", 59},
+		"chunk of the newest":        {tableChunks, func(_, newest string) string { return newest + "\x00" + encodeIndexKey(1) }, flip, "older", 60},
+		"description of the newest":  {tableSnapMeta, func(_, newest string) string { return newest }, flip, "older", 60},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := places(t)["memory"]
@@ -109,8 +110,8 @@ func TestDamageOfCoveredEntry(t *testing.T) {
 			t.Fatal(err)
 		}
 		if p.Dir == "" {
-			p.Disk.Damage(diskLog, diskKey(45), func([]byte) []byte { return nil })
-			p.Disk.Damage(diskLog, diskKey(20), func(b []byte) []byte { b[30] ^= 1; return b })
+			p.Disk.Damage(tableLog, encodeIndexKey(45), func([]byte) []byte { return nil })
+			p.Disk.Damage(tableLog, encodeIndexKey(20), func(b []byte) []byte { b[30] ^= 1; return b })
 		} else {
 			path := filepath.Join(p.Dir, LogFileName)
 			b, err := os.ReadFile(path)

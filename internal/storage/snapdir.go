@@ -14,54 +14,61 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// olderSuffix ends the name of a file that was snap.db before a newer snapshot came.
+// olderSuffix ends the name of a file that was snap.db until a newer snapshot replaced it.
 const olderSuffix = ".older"
 
-// onceSuffix ends the ID of a snapshot whose file was written once. Earlier releases changed snap.db in place.
-const onceSuffix = "-once"
+// writtenOnceSuffix ends the ID of a snapshot whose file was written once and never changed.
+// Earlier releases change snap.db in place.
+const writtenOnceSuffix = "-once"
 
-// errReplaced ends a node whose files are not its own any more.
-var errReplaced = errors.New("the directory was removed or replaced while the node ran")
+// errDirReplaced stops a node whose directory was removed or replaced while it ran.
+var errDirReplaced = errors.New("the directory was removed or replaced while the node ran")
 
-// errNameLost ends a store that does not know which file will be snap.db after a power failure.
-var errNameLost = errors.New("the new file may lose its name")
+// errRenameNotSynced fails a store that could not sync the rename of a new snap.db, and so does not
+// know which file would survive a power failure.
+var errRenameNotSynced = errors.New("the new file may lose its name")
 
-// snapDir keeps snapshots in a directory, one bolt file for each. The newest is snap.db. A complete file is never changed, and
-// is open only while one value is read from it, because Windows neither replaces nor deletes an open file.
+// snapDir keeps snapshots in a directory, one bolt file for each. The newest is snap.db. A complete
+// file is never changed, and is open only while one value is read from it, because Windows neither
+// replaces nor deletes an open file.
 //
-// A file holds several snapshots if an earlier release wrote it, or if an epoch began in it. It is deleted with the last of them.
+// A file holds several snapshots if an earlier release wrote it, or if an epoch began in it. It is
+// deleted with the last of them.
 type snapDir struct {
-	dir   string      // absolute, since the program may change its working directory
-	owner os.FileInfo // of the log.db that this store has locked
-	found []snapRecord
+	dir       string      // absolute, since the program may change its working directory
+	lockedLog os.FileInfo // identifies the log.db that this store has locked
+	found     []snapRecord
 
-	// turn holds one value while nobody uses the maps, reads a file or changes the name of snap.db. It is a channel and not a
-	// mutex because its holder works on the disk.
+	// turn is a lock for the maps, for reading a file, and for renaming snap.db: it holds a token
+	// while it is free. It is a channel and not a mutex because its holder waits for the disk.
 	turn    chan struct{}
-	names   map[string]string      // by snapshot id: the file of a complete snapshot
-	writers map[string]*snapWriter // by snapshot id: the file of an incomplete one; nil = closed
+	names   map[string]string      // file name of each complete snapshot, by id
+	writers map[string]*snapWriter // writer of each incomplete snapshot, by id; nil after close
 }
 
 // openSnapDir checks the snapshot files of a directory and reads their descriptions.
 func openSnapDir(dir string, log *boltLogFile) (d *snapDir, err error) {
 	d = &snapDir{turn: make(chan struct{}, 1), names: map[string]string{}, writers: map[string]*snapWriter{}}
 	d.turn <- struct{}{}
-	if d.dir, err = filepath.Abs(dir); err != nil {
+	d.dir, err = filepath.Abs(dir)
+	if err != nil {
 		return nil, err
 	}
-	if d.owner, err = log.handle.file.Stat(); err != nil {
+	d.lockedLog, err = log.handle.file.Stat()
+	if err != nil {
 		return nil, err
 	}
-	if err := d.scan(snapFileName); errors.Is(err, fs.ErrNotExist) {
+	if err := d.scanFile(snapFileName); errors.Is(err, fs.ErrNotExist) {
 		return nil, damagedf(snapFileName, "the file is missing beside %s", LogFileName)
 	} else if err != nil {
 		return nil, err
 	}
-	older, err := olderFiles(dir)
+	older, err := listOlderSnapFiles(dir)
 	for _, name := range older {
-		// A file that is damaged, or only repeats another one, is listed as an incomplete snapshot, so that the store removes it.
+		// A file that is damaged, or only duplicates another, is listed as an incomplete snapshot,
+		// so that the store removes it.
 		before := len(d.found)
-		scanErr := d.scan(name)
+		scanErr := d.scanFile(name)
 		if isShortage(scanErr) {
 			return nil, scanErr
 		}
@@ -72,22 +79,23 @@ func openSnapDir(dir string, log *boltLogFile) (d *snapDir, err error) {
 	return d, err
 }
 
-// olderFiles gives the names of the files in dir that were snap.db.
-func olderFiles(dir string) (names []string, err error) {
+// listOlderSnapFiles returns the names of the files in dir that once were snap.db.
+func listOlderSnapFiles(dir string) (names []string, err error) {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
-		if ours, _ := filepath.Match(snapFileName+".????????????"+olderSuffix, e.Name()); ours { // see newName
+		// The pattern matches the names that newSnapFileName makes.
+		if ours, _ := filepath.Match(snapFileName+".????????????"+olderSuffix, e.Name()); ours {
 			names = append(names, e.Name())
 		}
 	}
 	return names, err
 }
 
-// scan checks a file, and adds the snapshots in it that were not found yet.
-func (d *snapDir) scan(name string) error {
+// scanFile checks a snapshot file, and adds its snapshots to d.found unless they were found before.
+func (d *snapDir) scanFile(name string) error {
 	var ids []string
 	if err := checkBolt(d.path(name), func(bucket, key []byte) error {
-		if key != nil && len(key) != 8 && !bytes.Equal(key, boltMeta) {
+		if key != nil && len(key) != 8 && !bytes.Equal(key, snapMetaKey) {
 			return damagedf(snapFileName, "there is a key %q in a snapshot", key)
 		}
 		if key == nil && d.names[string(bucket)] == "" {
@@ -98,7 +106,7 @@ func (d *snapDir) scan(name string) error {
 		return err
 	}
 	for _, id := range ids {
-		meta, err := readBolt(d.path(name), []byte(id), boltMeta)
+		meta, err := readBoltValue(d.path(name), []byte(id), snapMetaKey)
 		if err != nil {
 			return err
 		}
@@ -109,46 +117,54 @@ func (d *snapDir) scan(name string) error {
 
 func (d *snapDir) path(name string) string { return filepath.Join(d.dir, name) }
 
-// newName gives a name that no file has.
-func newName(suffix string) string { return snapFileName + "." + rand.Text()[:12] + suffix }
+// newSnapFileName returns a new random name for a snapshot file, with the given suffix.
+func newSnapFileName(suffix string) string { return snapFileName + "." + rand.Text()[:12] + suffix }
 
-// inTurn runs f if the directory is still this store's. Files are opened by their paths, and another node may be there by now.
-func (d *snapDir) inTurn(f func() error) error {
+// withTurn runs f while it holds d.turn, after checking that the directory still belongs to this
+// store. Files are opened by path, and another node's directory may be at that path by now.
+func (d *snapDir) withTurn(f func() error) error {
 	<-d.turn
 	defer func() { d.turn <- struct{}{} }()
 	if d.writers == nil {
 		return bolterrors.ErrDatabaseNotOpen
 	}
-	if now, err := os.Stat(d.path(LogFileName)); errors.Is(err, fs.ErrNotExist) || err == nil && !os.SameFile(now, d.owner) {
-		return fmt.Errorf("%s: %w", d.dir, errReplaced)
-	} else if err != nil {
+	now, err := os.Stat(d.path(LogFileName))
+	if errors.Is(err, fs.ErrNotExist) || err == nil && !os.SameFile(now, d.lockedLog) {
+		return fmt.Errorf("%s: %w", d.dir, errDirReplaced)
+	}
+	if err != nil {
 		return err
 	}
 	return f()
 }
 
-func (d *snapDir) list() ([]snapRecord, error) { return d.found, nil }
+func (d *snapDir) listSnapshots() ([]snapRecord, error) { return d.found, nil }
 
-func (d *snapDir) chunk(id string, number uint64) ([]byte, error) { return d.get(id, logKey(number)) }
+func (d *snapDir) readChunk(id string, number uint64) ([]byte, error) {
+	return d.readValue(id, logKey(number))
+}
 
-// get gives a value of a complete snapshot, nil if there is none.
-func (d *snapDir) get(id string, key []byte) (value []byte, err error) {
-	err = d.inTurn(func() (err error) {
+// readValue returns the value under key in a complete snapshot, or nil if there is none.
+func (d *snapDir) readValue(id string, key []byte) (value []byte, err error) {
+	err = d.withTurn(func() (err error) {
 		if name := d.names[id]; name != "" {
-			value, err = readBolt(d.path(name), []byte(id), key)
+			value, err = readBoltValue(d.path(name), []byte(id), key)
 		}
 		return err
 	})
 	return value, err
 }
 
-// writer gives the temporary file of an incomplete snapshot, and makes it if there is none.
-func (d *snapDir) writer(id string) (w *snapWriter, err error) {
-	err = d.inTurn(func() (err error) {
-		if w = d.writers[id]; w != nil {
+// writerFor returns the writer of an incomplete snapshot. The first call creates the snapshot's
+// temporary file.
+func (d *snapDir) writerFor(id string) (w *snapWriter, err error) {
+	err = d.withTurn(func() (err error) {
+		w = d.writers[id]
+		if w != nil {
 			return nil
 		}
-		if w, err = newSnapWriter(d.path(newName(tempSuffix))); err == nil {
+		w, err = newSnapWriter(d.path(newSnapFileName(tempSuffix)))
+		if err == nil {
 			d.writers[id] = w
 		}
 		return err
@@ -156,38 +172,38 @@ func (d *snapDir) writer(id string) (w *snapWriter, err error) {
 	return w, err
 }
 
-func (d *snapDir) append(id string, from uint64, chunks [][]byte) error {
-	w, err := d.writer(id)
+func (d *snapDir) appendChunks(id string, from uint64, chunks [][]byte) error {
+	w, err := d.writerFor(id)
 	if err != nil {
 		return err
 	}
-	return w.write(id, from, chunks, nil)
+	return w.writeChunks(id, from, chunks, nil)
 }
 
-func (d *snapDir) include(id, other string) error {
-	w, err := d.writer(id)
+func (d *snapDir) includeSnapshot(id, other string) error {
+	w, err := d.writerFor(id)
 	if err != nil {
 		return err
 	}
-	meta, err := d.get(other, boltMeta)
+	meta, err := d.readValue(other, snapMetaKey)
 	if err != nil {
 		return err
 	}
-	return w.copy(other, meta, func(number uint64) ([]byte, error) { return d.chunk(other, number) })
+	return w.copySnapshot(other, meta, func(number uint64) ([]byte, error) { return d.readChunk(other, number) })
 }
 
-// retain gives snap.db a second name, under which its snapshots are read from now on.
-func (d *snapDir) retain() error {
+// retainNewest gives snap.db a second name, under which its snapshots are read from now on.
+func (d *snapDir) retainNewest() error {
 	used := false
-	if err := d.inTurn(func() error { used = d.uses(snapFileName); return nil }); err != nil || !used {
+	if err := d.withTurn(func() error { used = d.isFileInUse(snapFileName); return nil }); err != nil || !used {
 		return err
 	}
-	second := newName(olderSuffix)
-	if err := errors.Join(keepFile(d.path(snapFileName), d.path(second)), syncDir(d.dir)); err != nil {
-		_ = os.Remove(d.path(second)) // or the next open does
+	second := newSnapFileName(olderSuffix)
+	if err := errors.Join(linkOrCopy(d.path(snapFileName), d.path(second)), syncDir(d.dir)); err != nil {
+		_ = os.Remove(d.path(second)) // if this fails, the next open removes it
 		return err
 	}
-	return d.inTurn(func() error {
+	return d.withTurn(func() error {
 		for id, name := range d.names {
 			if name == snapFileName {
 				d.names[id] = second
@@ -197,26 +213,28 @@ func (d *snapDir) retain() error {
 	})
 }
 
-// uses reports whether a file holds a snapshot that was not removed. The caller has the turn.
-func (d *snapDir) uses(name string) bool {
+// isFileInUse reports whether the named file holds a snapshot that was not removed. The caller
+// holds d.turn.
+func (d *snapDir) isFileInUse(name string) bool {
 	return slices.Contains(slices.Collect(maps.Values(d.names)), name)
 }
 
 func (d *snapDir) complete(id string, meta []byte) error {
-	w, err := d.writer(id)
+	w, err := d.writerFor(id)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(w.write(id, 0, nil, meta), w.close()); err != nil {
+	if err := errors.Join(w.writeChunks(id, 0, nil, meta), w.close()); err != nil {
 		return err
 	}
-	// The directory is opened first. A lack of descriptors then costs this snapshot and nothing else.
+	// Open the directory before the rename. A lack of file descriptors then fails only this
+	// snapshot, and not the store.
 	dir, err := openForSync(d.dir)
 	if err != nil {
 		return err
 	}
 	defer dir.close()
-	if err := d.inTurn(func() error {
+	if err := d.withTurn(func() error {
 		err := os.Rename(w.path, d.path(snapFileName))
 		if err == nil {
 			delete(d.writers, id)
@@ -227,25 +245,27 @@ func (d *snapDir) complete(id string, meta []byte) error {
 		return err
 	}
 	if err := dir.sync(); err != nil {
-		return fmt.Errorf("%s: %w: %w", d.path(snapFileName), errNameLost, err)
+		return fmt.Errorf("%s: %w: %w", d.path(snapFileName), errRenameNotSynced, err)
 	}
 	return nil
 }
 
-// remove deletes the file of a snapshot, unless another snapshot needs it or it is snap.db, which only a newer one replaces.
+// remove forgets a snapshot and deletes its file. The file stays if another snapshot needs it, or
+// if it is snap.db, which is only ever replaced.
 func (d *snapDir) remove(id string) error {
 	var w *snapWriter
 	var name string
-	err := d.inTurn(func() error {
+	err := d.withTurn(func() error {
 		w, name = d.writers[id], d.names[id]
 		delete(d.writers, id)
 		delete(d.names, id)
-		if name == snapFileName || d.uses(name) {
+		if name == snapFileName || d.isFileInUse(name) {
 			name = ""
 		}
 		return nil
 	})
-	// Readers do not wait for this: a large file takes long to delete.
+	// Delete the file without holding d.turn, so that readers do not wait: deleting a large file is
+	// slow.
 	if w != nil {
 		return w.discard()
 	}
@@ -255,7 +275,7 @@ func (d *snapDir) remove(id string) error {
 	return err
 }
 
-// close leaves the files of incomplete snapshots for the next open to remove.
+// close closes the files of incomplete snapshots. The next open removes them.
 func (d *snapDir) close() (err error) {
 	<-d.turn
 	defer func() { d.turn <- struct{}{} }()

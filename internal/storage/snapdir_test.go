@@ -44,7 +44,7 @@ func addInOneFile(t *testing.T, p *place, index uint64, data []byte, complete bo
 			err = b.Put(logKey(0), append(logKey(chunkSum(m.ID, 0, data)), data...))
 		}
 		if err == nil && complete {
-			err = b.Put(boltMeta, sealRecord(mustJSON(m)))
+			err = b.Put(snapMetaKey, sealRecord(mustJSON(m)))
 		}
 		return err
 	})
@@ -58,8 +58,8 @@ func closeStore(t *testing.T, s *Store) {
 	}
 }
 
-// A directory goes to and fro between this release and an earlier one, which keeps several snapshots in snap.db, incomplete ones too.
-// Each finds the newest snapshot of the other.
+// A directory goes to and fro between this release and an earlier one, which keeps several
+// snapshots in snap.db, incomplete ones too. Each finds the newest snapshot of the other.
 func TestSnapshotsOfEarlierReleases(t *testing.T) {
 	p := places(t)["dir"]
 	closeStore(t, p.founded(t))
@@ -89,7 +89,7 @@ func TestSnapshotsOfEarlierReleases(t *testing.T) {
 
 	inOneFile(t, p, func(tx *bbolt.Tx) error {
 		return tx.ForEach(func(id []byte, b *bbolt.Bucket) error {
-			if string(id) != d || b.Get(boltMeta) == nil {
+			if string(id) != d || b.Get(snapMetaKey) == nil {
 				t.Errorf("snap.db has %s, want only %s", id, d)
 			}
 			return nil
@@ -103,6 +103,7 @@ func TestSnapshotsOfEarlierReleases(t *testing.T) {
 
 // A file beside snap.db never keeps a node from opening, and never counts as the newest snapshot.
 func TestOlderSnapshotFiles(t *testing.T) {
+	t.Parallel()
 	for name, harm := range map[string]func(newest, older string) error{
 		"cut off": func(_, older string) error { return os.Truncate(older, 5000) },
 		"empty":   func(_, older string) error { return os.Truncate(older, 0) },
@@ -123,7 +124,7 @@ func TestOlderSnapshotFiles(t *testing.T) {
 				id = first
 			}
 			q := kill(t, p) // the mark names no snapshot yet
-			older, err := olderFiles(q.Dir)
+			older, err := listOlderSnapFiles(q.Dir)
 			if err != nil || len(older) != 1 {
 				t.Fatal(older, err)
 			}
@@ -141,7 +142,8 @@ func TestOlderSnapshotFiles(t *testing.T) {
 	}
 }
 
-// snap.db is lost. Open refuses the node and removes nothing, and Recover goes on from the older snapshot.
+// snap.db is lost. Open refuses the node and removes nothing, and Recover goes on from the older
+// snapshot.
 func TestSalvageOfOlderFile(t *testing.T) {
 	p := places(t)["dir"]
 	s := p.founded(t)
@@ -149,7 +151,7 @@ func TestSalvageOfOlderFile(t *testing.T) {
 	snapshot(t, s, 20, 1, blob(1, 20*testChunk))
 	snapshot(t, s, 30, 1, blob(2, testChunk))
 	path := filepath.Join(p.Dir, snapFileName)
-	if err := errors.Join(s.Logs().DeleteRange(1, 15), s.Close(), os.Remove(path), emptySnapFile(path)); err != nil {
+	if err := errors.Join(s.Logs().DeleteRange(1, 15), s.Close(), os.Remove(path), createEmptySnapFile(path)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Open(p.config()); !errors.Is(err, fault.ErrCorrupt) {
@@ -161,14 +163,15 @@ func TestSalvageOfOlderFile(t *testing.T) {
 	}
 }
 
-// A Recover dies between the snapshot of the new epoch, which is much smaller, and the identity. The old snapshot still counts.
+// A Recover dies between the snapshot of the new epoch, which is much smaller, and the identity.
+// The old snapshot still counts.
 func TestNewEpochKeepsOldSnapshot(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
-		s.snap.chunk = snapChunkBytes
-		data := blob(1, snapSlack+1<<10)
+		s.snap.chunkBytes = snapChunkBytes
+		data := blob(1, snapSlackBytes+1<<10)
 		id := snapshot(t, s, 10, 1, data)
-		s.c.InjectError = func(op string) error {
+		s.config.InjectError = func(op string) error {
 			if op == "meta" {
 				return errInjected
 			}
@@ -181,8 +184,8 @@ func TestNewEpochKeepsOldSnapshot(t *testing.T) {
 	})
 }
 
-// A node's directory is removed while it runs, and another node begins there and is closed. At its next snapshot the first node must
-// stop, and leave the other one's files alone.
+// A node's directory is removed while it runs, and another node begins there and is closed. At its
+// next snapshot the first node must stop, and leave the other one's files alone.
 func TestSnapshotsOfReplacedDirectory(t *testing.T) {
 	for name, again := range map[string]bool{"removed": false, "replaced": true} {
 		t.Run(name, func(t *testing.T) {
@@ -198,10 +201,10 @@ func TestSnapshotsOfReplacedDirectory(t *testing.T) {
 				closeStore(t, o)
 				theirs = filesOf(t, p.Dir)
 			}
-			if err := trySnapshot(s, 1); !errors.Is(err, errReplaced) {
+			if err := trySnapshot(s, 1); !errors.Is(err, errDirReplaced) {
 				t.Fatalf("the next snapshot: %v, want errReplaced", err)
 			}
-			if err := <-p.failed; !errors.Is(err, errReplaced) {
+			if err := <-p.failed; !errors.Is(err, errDirReplaced) {
 				t.Errorf("the node ends with %v", err)
 			}
 			if again && filesOf(t, p.Dir) != theirs {
@@ -217,17 +220,21 @@ func trySnapshot(s *Store, index uint64) error {
 	if err != nil {
 		return err
 	}
-	if _, err := k.Write(blob(index, (snapBatch+1)*testChunk)); err != nil {
+	if _, err := k.Write(blob(index, (snapBatchChunks+1)*testChunk)); err != nil {
 		return errors.Join(err, k.Cancel())
 	}
 	return k.Close()
 }
 
-// Goal: no power failure costs a snapshot that was reported complete, or the one before it, also after a sync that failed. Method: a
-// process with two snapshots writes two more, and says which are complete. After each sync and each change of a name the disk has
-// none of the unsynced bytes, and each subset of the unsynced names. Then each sync of the third snapshot fails in turn.
+// Goal: no power failure costs a snapshot that was reported complete, or the one before it, also
+// after a sync that failed. Method: a process with two snapshots writes two more, and says which
+// are complete. After each sync and each change of a name the disk has none of the unsynced bytes,
+// and each subset of the unsynced names. Then each sync of the third snapshot fails in turn.
 func TestSnapshotPowerCut(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("opens a great many directories")
+	}
 	const name = "CHUBBY_SNAPSHOTS"
 	if dir := os.Getenv(name); dir != "" {
 		s := (&place{Config: Config{Dir: filepath.Join(dir, "a"), ID: "n1", Cell: "c"}}).founded(t)
@@ -242,7 +249,8 @@ func TestSnapshotPowerCut(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// record runs the process. Its sync of that number fails, counted from the first sync of the third snapshot.
+	// record runs the process. Its sync of that number fails, counted from the first sync of the
+	// third snapshot.
 	record := func(fails int) (calls []*iotrace.Call) {
 		dir := filepath.Join(shelf, fmt.Sprint("run", fails))
 		if err := os.Mkdir(dir, 0o700); err != nil {
@@ -294,7 +302,8 @@ func TestSnapshotPowerCut(t *testing.T) {
 				cutSnapshots(t, disk, filepath.Join(shelf, "cut"), complete, fmt.Sprintf("sync %d fails, after %s %s", fails, c.Name, c.Path))
 			}
 		}
-		// A failed sync of the new file costs that file. Only one of the directory after the rename stops the store.
+		// A failed sync of the new file costs that file. Only one of the directory after the rename
+		// stops the store.
 		if i := slices.IndexFunc(calls, func(c *iotrace.Call) bool { return c.Err == syscall.EIO }); i >= 0 {
 			want := []uint64{1, 2, 4}
 			if calls[i-1].Op == iotrace.Rename {
@@ -309,8 +318,8 @@ func TestSnapshotPowerCut(t *testing.T) {
 	}
 }
 
-// cutSnapshots opens what a power failure leaves with each subset of the names that are not synced. The last complete snapshot must be
-// there, and beside it the one before or a newer one.
+// cutSnapshots opens what a power failure leaves with each subset of the names that are not synced.
+// The last complete snapshot must be there, and beside it the one before or a newer one.
 func cutSnapshots(t *testing.T, disk *iotrace.Disk, dir string, complete []uint64, when string) {
 	t.Helper()
 	for subset, names := 0, 0; subset < 1<<names; subset++ {
@@ -340,8 +349,8 @@ func cutSnapshots(t *testing.T, disk *iotrace.Disk, dir string, complete []uint6
 	}
 }
 
-// Open does not write to a snapshot file of this release. It writes the meta pages of one that an earlier release has changed in place,
-// because a sync of that release may have failed.
+// Open does not write to a snapshot file of this release. It writes the meta pages of one that an
+// earlier release has changed in place, because a sync of that release may have failed.
 func TestSnapshotFileIsWrittenOnce(t *testing.T) {
 	p := places(t)["dir"]
 	s := p.founded(t)

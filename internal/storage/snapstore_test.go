@@ -48,7 +48,7 @@ func wantSnapshots(t testing.TB, s *Store, want map[string][]byte, order ...stri
 func TestSnapshots(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
-		sizes := []int{0, 1, testChunk, testChunk + 1, (snapBatch+3)*testChunk + 5}
+		sizes := []int{0, 1, testChunk, testChunk + 1, (snapBatchChunks+3)*testChunk + 5}
 		want := make(map[string][]byte)
 		var last []string
 		for i, n := range sizes {
@@ -101,8 +101,8 @@ func TestSnapshots(t *testing.T) {
 	})
 }
 
-// TestSnapshotReaderOutlived has two newer snapshots come while one is read, as when a member is sent it: it is whole, and goes
-// afterwards.
+// TestSnapshotReaderOutlived has two newer snapshots come while one is read, as when a member is
+// sent it: it is whole, and goes afterwards.
 func TestSnapshotReaderOutlived(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
@@ -128,14 +128,14 @@ func TestSnapshotReaderOutlived(t *testing.T) {
 			t.Error(err)
 		}
 		snapshot(t, s, 13, 1, blob(4, 5*testChunk))
-		if list, err := s.Snapshots().List(); err != nil || len(list) != snapKeep {
+		if list, err := s.Snapshots().List(); err != nil || len(list) != snapshotsKept {
 			t.Errorf("%d snapshots are left, %v", len(list), err)
 		}
 	})
 }
 
-// TestSnapshotFault lets each write of a snapshot fail in turn: the store goes on, the old snapshots stay, nothing is left
-// of the new one, and a sink that was begun before it succeeds.
+// TestSnapshotFault lets each write of a snapshot fail in turn: the store goes on, the old
+// snapshots stay, nothing is left of the new one, and a sink that was begun before it succeeds.
 func TestSnapshotFault(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
@@ -152,7 +152,7 @@ func TestSnapshotFault(t *testing.T) {
 		}
 		for fail := 1; fail <= 4; fail++ { // three batches and the meta
 			n := 0
-			s.c.InjectError = func(string) error {
+			s.config.InjectError = func(string) error {
 				if n++; n == fail {
 					return full
 				}
@@ -171,7 +171,7 @@ func TestSnapshotFault(t *testing.T) {
 			if !errors.Is(err, full) {
 				t.Errorf("write %d: %v, want %v", fail, err, full)
 			}
-			s.c.InjectError = nil
+			s.config.InjectError = nil
 			wantSnapshots(t, s, want, id)
 			wantStored(t, s, 2)
 		}
@@ -188,8 +188,10 @@ func TestSnapshotFault(t *testing.T) {
 	})
 }
 
-// TestSnapshotStaleLog opens a store that crashed after it installed a snapshot and before raft dropped its log.
+// TestSnapshotStaleLog opens a store that crashed after it installed a snapshot and before raft
+// dropped its log.
 func TestSnapshotStaleLog(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		index, term uint64
 		drop        bool
@@ -230,8 +232,9 @@ func TestSnapshotStaleLog(t *testing.T) {
 	}
 }
 
-// TestSnapshotOvertaken finishes a snapshot after a newer one has come, as when the cell leader sends one meanwhile. It counts no
-// more, or raft would go back to it; what begins another epoch counts whatever its index is.
+// TestSnapshotOvertaken finishes a snapshot after a newer one has come, as when the cell leader
+// sends one meanwhile. It counts no more, or raft would go back to it; what begins another epoch
+// counts whatever its index is.
 func TestSnapshotOvertaken(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
@@ -248,7 +251,7 @@ func TestSnapshotOvertaken(t *testing.T) {
 		}
 		slow, same := begin(50), begin(100)
 		newest := snapshot(t, s, 100, 1, blob(2, testChunk))
-		if err := slow.Close(); !errors.Is(err, errSnapshotOld) {
+		if err := slow.Close(); !errors.Is(err, errSnapshotOvertaken) {
 			t.Errorf("an older one: %v, want errSnapshotOld", err)
 		}
 		if l, err := s.Snapshots().List(); err != nil || len(l) != 1 || l[0].ID != newest {
@@ -261,4 +264,30 @@ func TestSnapshotOvertaken(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// Of two snapshots the older one, which nothing needs any more, is damaged. The node has all of its
+// state, so Open and Recover must take it.
+func TestDamageOfOlderSnapshot(t *testing.T) {
+	for name, lossy := range map[string]bool{"Open": false, "Recover": true} {
+		t.Run(name, func(t *testing.T) {
+			p := places(t)["memory"]
+			s := p.founded(t)
+			store1(t, s, entries(2, 60, 1))
+			old := snapshot(t, s, 20, 1, blob(1, 3*testChunk))
+			snapshot(t, s, 50, 1, blob(2, 3*testChunk))
+			if err := s.Close(); err != nil {
+				t.Fatal(err)
+			}
+			if !p.Disk.Damage(tableChunks, old+"\x00"+encodeIndexKey(1), func(b []byte) []byte { b[len(b)-1] ^= 1; return b }) {
+				t.Fatal("no such chunk")
+			}
+			p.Lossy = lossy
+			s = p.open(t)
+			if index, _ := s.Covered(); index != 50 {
+				t.Errorf("the newest snapshot ends at %d, want 50", index)
+			}
+			wantLog(t, s, 1, 60, constant(1))
+		})
+	}
 }

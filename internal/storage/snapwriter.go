@@ -7,7 +7,8 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// snapWriter writes a new snapshot file: a bolt file with a bucket for each snapshot. After an error the file is of no use.
+// snapWriter writes a new snapshot file: a bolt file with a bucket for each snapshot. After an
+// error the file is of no use.
 type snapWriter struct {
 	path   string
 	db     *bbolt.DB
@@ -17,32 +18,34 @@ type snapWriter struct {
 func newSnapWriter(path string) (*snapWriter, error) {
 	w := &snapWriter{path: path}
 	if err := w.handle.open(path, func(o *bbolt.Options) (err error) {
-		// The order of bolt's writes does not matter: nothing reads the file before all of it is synced.
+		// The order of bolt's writes does not matter: nothing reads the file before all of it is
+		// synced.
 		o.NoSync, o.NoGrowSync = true, true
 		w.db, err = bbolt.Open(path, 0o600, o)
 		return err
 	}); err != nil {
-		_ = os.Remove(path) // or the next open does
+		_ = os.Remove(path) // if this fails, the next open removes it
 		return nil, err
 	}
 	return w, nil
 }
 
-// write stores chunks, the first under the number from, and the description unless it is nil. It syncs each time: one sync of a
-// large file at its end would keep the disk from the journal for long.
-func (w *snapWriter) write(id string, from uint64, chunks [][]byte, meta []byte) error {
-	w.handle.readAhead(readAhead{bucket: []byte(id), from: lastKey, to: lastKey, writes: true})
+// writeChunks stores chunks, numbered from the given number on, and the snapshot's description
+// unless meta is nil. It syncs each time, because one sync of a large file at the end would delay
+// the journal's writes for long.
+func (w *snapWriter) writeChunks(id string, from uint64, chunks [][]byte, meta []byte) error {
+	w.handle.readAhead(readAhead{bucket: []byte(id), from: keyAboveAll, to: keyAboveAll, writes: true})
 	if err := w.db.Update(func(tx *bbolt.Tx) error {
 		b, err := tx.CreateBucketIfNotExists([]byte(id))
 		if err != nil {
 			return err
 		}
-		b.FillPercent = 1 // chunks come in order and stay
+		b.FillPercent = 1 // fill pages completely, since chunks are only appended
 		for i, c := range chunks {
 			err = errors.Join(err, b.Put(logKey(from+uint64(i)), c))
 		}
 		if meta != nil {
-			err = errors.Join(err, b.Put(boltMeta, meta))
+			err = errors.Join(err, b.Put(snapMetaKey, meta))
 		}
 		return err
 	}); err != nil {
@@ -51,34 +54,34 @@ func (w *snapWriter) write(id string, from uint64, chunks [][]byte, meta []byte)
 	return w.handle.file.Sync()
 }
 
-// copy stores a whole snapshot. next gives its chunks, and nil after the last one.
-func (w *snapWriter) copy(id string, meta []byte, next func(number uint64) ([]byte, error)) error {
-	for from := uint64(0); ; from += snapBatch {
+// copySnapshot stores a whole snapshot. next returns its chunks, and nil after the last one.
+func (w *snapWriter) copySnapshot(id string, meta []byte, next func(number uint64) ([]byte, error)) error {
+	for from := uint64(0); ; from += snapBatchChunks {
 		var chunks [][]byte
-		for i := range uint64(snapBatch) {
+		for i := range uint64(snapBatchChunks) {
 			c, err := next(from + i)
 			if err != nil {
 				return err
 			}
 			if c == nil {
-				return w.write(id, from, chunks, meta)
+				return w.writeChunks(id, from, chunks, meta)
 			}
 			chunks = append(chunks, c)
 		}
-		if err := w.write(id, from, chunks, nil); err != nil {
+		if err := w.writeChunks(id, from, chunks, nil); err != nil {
 			return err
 		}
 	}
 }
 
-// close is idempotent.
+// close closes the snapshot file. It may be called more than once.
 func (w *snapWriter) close() error { return w.handle.close(w.db.Close) }
 
 // discard closes and deletes the file.
 func (w *snapWriter) discard() error { return errors.Join(w.close(), os.Remove(w.path)) }
 
-// emptySnapFile makes a file without snapshots.
-func emptySnapFile(path string) error {
+// createEmptySnapFile creates a snapshot file that holds no snapshot.
+func createEmptySnapFile(path string) error {
 	w, err := newSnapWriter(path)
 	if err != nil {
 		return err

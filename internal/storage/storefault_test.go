@@ -31,8 +31,8 @@ func exits(f func()) bool {
 	return !returned
 }
 
-// TestStoreFailStop lets each kind of write fail: the goroutine ends, Fail is called once, and no later call gets to the
-// disk or returns.
+// TestStoreFailStop lets each kind of write fail: the goroutine ends, Fail is called once, and no
+// later call gets to the disk or returns.
 func TestStoreFailStop(t *testing.T) {
 	ops := map[string]func(s *Store){
 		"log":    func(s *Store) { _ = s.Logs().StoreLogs(entries(11, 12, 1)) },
@@ -45,7 +45,7 @@ func TestStoreFailStop(t *testing.T) {
 				s := p.founded(t)
 				store1(t, s, entries(2, 10, 1))
 				var calls atomic.Int64
-				s.c.InjectError = func(got string) error {
+				s.config.InjectError = func(got string) error {
 					calls.Add(1)
 					if got != op {
 						t.Errorf("operation is %q, want %q", got, op)
@@ -80,7 +80,7 @@ func TestStoreFailStop(t *testing.T) {
 				if n := calls.Load(); n != 1 {
 					t.Errorf("%d operations reached the disk, want 1", n)
 				}
-				s.c.InjectError = nil
+				s.config.InjectError = nil
 				if err := s.Close(); err != nil {
 					t.Error(err)
 				}
@@ -91,15 +91,15 @@ func TestStoreFailStop(t *testing.T) {
 	}
 }
 
-// TestStoreFaultFounding lets found fail at each of its writes: it returns the error, in the caller's goroutine, and the
-// next open finishes what was begun.
+// TestStoreFaultFounding lets found fail at each of its writes: it returns the error, in the
+// caller's goroutine, and the next open finishes what was begun.
 func TestStoreFaultFounding(t *testing.T) {
 	for fail, op := range []string{"meta", "vote", "log"} {
 		t.Run(op, func(t *testing.T) {
 			both(t, func(t *testing.T, p *place) {
 				s := p.open(t)
 				n := 0
-				s.c.InjectError = func(string) error {
+				s.config.InjectError = func(string) error {
 					if n++; n > fail {
 						return errInjected
 					}
@@ -130,7 +130,8 @@ func TestStoreFaultFounding(t *testing.T) {
 	}
 }
 
-// TestStoreCrash crashes a memory disk under a store: the store fails, and another one finds all that was acknowledged.
+// TestStoreCrash crashes a memory disk under a store: the store fails, and another one finds all
+// that was acknowledged.
 func TestStoreCrash(t *testing.T) {
 	p := places(t)["memory"]
 	s := p.founded(t)
@@ -154,7 +155,7 @@ func TestStoreCrash(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}
-	if records, err := next.snap.file.list(); err != nil || len(records) != 0 {
+	if records, err := next.snap.file.listSnapshots(); err != nil || len(records) != 0 {
 		t.Errorf("snapshots are %v, %v", records, err)
 	}
 	// The old owner's close has not given the disk away.
@@ -163,7 +164,8 @@ func TestStoreCrash(t *testing.T) {
 	}
 }
 
-// TestStoreDeleteCrash crashes deletions after each of their writes: the log never has a gap, and opens.
+// TestStoreDeleteCrash crashes deletions after each of their writes: the log never has a gap, and
+// opens.
 func TestStoreDeleteCrash(t *testing.T) {
 	const n = 2*testDelete + 100
 	for name, c := range map[string]struct{ from, to, snap uint64 }{
@@ -190,7 +192,7 @@ func TestStoreDeleteCrash(t *testing.T) {
 				// Each round fails one write later, until none fails.
 				for fail := 1; ; fail++ {
 					calls := 0
-					s.c.InjectError = func(string) error {
+					s.config.InjectError = func(string) error {
 						if calls++; calls == fail {
 							return errInjected
 						}
@@ -198,12 +200,12 @@ func TestStoreDeleteCrash(t *testing.T) {
 					}
 					from, to := max(c.from, s.log.first.Load()), min(c.to, s.log.last.Load())
 					ended := exits(func() { _ = s.Logs().DeleteRange(from, to) })
-					s.c.InjectError = nil
+					s.config.InjectError = nil
 					if err := s.Close(); err != nil {
 						t.Fatal(err)
 					}
 					s = p.open(t)
-					first, last := s.log.ends()
+					first, last := s.log.indexRange()
 					if !ended {
 						if c.to < n && (first != c.to+1 || last != n) || c.to == n && c.from > 1 && (first != 1 || last != c.from-1) ||
 							c.to == n && c.from == 1 && last != 0 {
@@ -286,7 +288,7 @@ func TestStoreWatchdog(t *testing.T) {
 		p := &place{Config: Config{ID: "n1", Cell: "c", Slow: 500 * time.Millisecond}}
 		s := p.founded(t)
 		release := make(chan struct{})
-		s.c.InjectError = nil
+		s.config.InjectError = nil
 		s.file = slowLog{s.file, release}
 		go func() { _ = s.Logs().StoreLogs(entries(2, 2, 1)) }()
 		synctest.Wait()
@@ -406,8 +408,8 @@ func startRaft(t *testing.T, s *Store) (*raft.Raft, raft.Transport) {
 	return r, tr
 }
 
-// TestStoreRaft runs raft on the store through a compaction and a restart, lets a write of each kind fail under it, and
-// shuts it down: that must return, and the process live.
+// TestStoreRaft runs raft on the store through a compaction and a restart, lets a write of each
+// kind fail under it, and shuts it down: that must return, and the process live.
 func TestStoreRaft(t *testing.T) {
 	t.Parallel()
 	for _, op := range []string{"log", "vote", "delete"} {
@@ -434,7 +436,7 @@ func TestStoreRaft(t *testing.T) {
 						if err := r.Snapshot().Error(); err != nil {
 							t.Fatal(err)
 						}
-						first, last := s.log.ends()
+						first, last := s.log.indexRange()
 						if first != last-4 {
 							t.Fatalf("log is %d..%d", first, last)
 						}
@@ -446,7 +448,8 @@ func TestStoreRaft(t *testing.T) {
 					r, tr := startRaft(t, s)
 					for !<-r.LeaderCh() {
 					}
-					// Once its main goroutine has ended, raft takes nothing more: only a time-out ends Apply.
+					// Once its main goroutine has ended, raft takes nothing more: only a time-out
+					// ends Apply.
 					apply := func() { _ = r.Apply([]byte("x"), time.Second) }
 					on.Store(true)
 					apply()
@@ -459,7 +462,8 @@ func TestStoreRaft(t *testing.T) {
 					case "vote":
 						_, other := raft.NewInmemTransport("h9:1")
 						other.Connect("h1:1", tr)
-						// Raft's deferred answer still leaves, but it must not tell of the term that is not durable.
+						// Raft's deferred answer still leaves, but it must not tell of the term
+						// that is not durable.
 						var resp raft.AppendEntriesResponse
 						err := other.AppendEntries("n1.x", "h1:1", &raft.AppendEntriesRequest{
 							RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("n9.x"), Addr: []byte("h9:1")}, Term: 99,

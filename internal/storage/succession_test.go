@@ -9,10 +9,11 @@ import (
 	"testing"
 
 	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/hashicorp/raft"
 )
 
-// TestRecoverDiesAtItsEnd loses an entry that log.db speaks of, and ends the process when Recover is done but for closing the
-// files. What it left opens.
+// TestRecoverDiesAtItsEnd loses an entry that log.db speaks of, and ends the process when Recover
+// is done but for closing the files. What it left opens.
 func TestRecoverDiesAtItsEnd(t *testing.T) {
 	p := places(t)["dir"]
 	s := p.founded(t)
@@ -61,5 +62,87 @@ func TestRecoverDiesAtItsEnd(t *testing.T) {
 	}
 	if err := s.Close(); err != nil {
 		t.Error(err)
+	}
+}
+
+// The machine loses its power when the journal has just gone on to its other side, and a page of
+// the side that was still to be moved is damaged. Recover may leave out what is behind the gap, and
+// must open the node with the rest.
+func TestRecoverOfGapInFullSide(t *testing.T) {
+	p := places(t)["dir"]
+	if err := p.founded(t).Close(); err != nil { // log.db has entry 1
+		t.Fatal(err)
+	}
+	release := make(chan struct{})
+	p.InjectError = func(op string) error {
+		if op == "move" {
+			<-release
+		}
+		return nil
+	}
+	s := p.open(t)
+	defer close(release)
+	const perRecord, records = 4, 25 // of 25 pages; a side has room for 20
+	for i := uint64(2); i < 2+perRecord*records; i += perRecord {
+		var l []*raft.Log
+		for k := range uint64(perRecord) {
+			l = append(l, &raft.Log{Index: i + k, Term: 1, Type: raft.LogCommand, Data: blob(i+k, 25000)})
+		}
+		store1(t, s, l)
+	}
+	cut := &place{Config: Config{Dir: filepath.Join(t.TempDir(), "cut"), ID: "n1", Cell: "c"}}
+	if err := os.CopyFS(cut.Dir, os.DirFS(p.Dir)); err != nil {
+		t.Fatal(err)
+	}
+	f, err := os.OpenFile(filepath.Join(cut.Dir, journalFileName), os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	// A node that was closed goes on on the second side. Page 255 there is in the 11th record,
+	// which has entries 42 to 45.
+	if _, err := f.WriteAt(make([]byte, journalPage), journalPage+journalSideBytes+255*journalPage); err != nil {
+		t.Fatal(err)
+	}
+	if s, err := Open(cut.config()); err == nil {
+		t.Fatal("Open took a journal with a gap", s.Close())
+	}
+	cut.Lossy = true // as Recover opens it
+	if first, last := cut.open(t).log.indexRange(); first != 1 || last != 41 {
+		t.Errorf("Recover has entries %d to %d, want 1 to 41", first, last)
+	}
+}
+
+// A young node is killed: all that it has is in its journal. One page in the middle of that is
+// damaged. Recover must open the node with everything that comes before, whether or not Open was
+// tried first.
+func TestRecoverOfYoungNode(t *testing.T) {
+	for name, openFirst := range map[string]bool{"at once": false, "after Open": true} {
+		t.Run(name, func(t *testing.T) {
+			p := places(t)["dir"]
+			s := p.founded(t)
+			for i := uint64(2); i <= 20; i++ {
+				store1(t, s, entries(i, i, 1)) // each a record of one page, as the founding is
+			}
+			killed := &place{Config: Config{Dir: filepath.Join(t.TempDir(), "killed"), ID: "n1", Cell: "c"}}
+			if err := os.CopyFS(killed.Dir, os.DirFS(p.Dir)); err != nil {
+				t.Fatal(err)
+			}
+			f, err := os.OpenFile(filepath.Join(killed.Dir, journalFileName), os.O_RDWR, 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer f.Close()
+			if _, err := f.WriteAt(make([]byte, journalPage), 10*journalPage); err != nil { // entry 10, behind the header and 9 others
+				t.Fatal(err)
+			}
+			if openFirst {
+				if s, err := Open(killed.config()); err == nil {
+					t.Fatal("Open took a journal with a gap", s.Close())
+				}
+			}
+			killed.Lossy = true // as Recover opens it
+			wantLog(t, killed.open(t), 1, 9, constant(1))
+		})
 	}
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// tornWrites says which sectors of writes that were not synced a power failure has left on the disk, of writes of them.
-// What it decides for a whole write follows from the seed.
+// tornWrites says which sectors of writes that were not synced a power failure has left on the
+// disk, of writes of them. What it decides for a whole write follows from the seed.
 func tornWrites(kind string, seed uint64, writes int) func(write, sector int) bool {
 	r := rand.New(rand.NewPCG(seed, 0))
 	whole := make([]bool, writes)
@@ -37,11 +37,12 @@ func tornWrites(kind string, seed uint64, writes int) func(write, sector int) bo
 	}[kind]
 }
 
-// TestPowerCutBySyncPolicy does what TestJournalPowerCut does, for a journal that syncs seldom: the power is cut after
-// every step of a random history, and any of the writes that were not synced is on the disk, torn or not at all. Opened
-// as lossy, what is left is the acknowledged log without some of its newest entries: none that was there at the last
-// sync, and of those since then no more than a side of the journal holds. Nothing that was deleted comes back. The end of
-// the process alone takes nothing. The log says how much was lost, which is what the policies differ in.
+// TestPowerCutBySyncPolicy does what TestJournalPowerCut does, for a journal that syncs seldom: the
+// power is cut after every step of a random history, and any of the writes that were not synced is
+// on the disk, torn or not at all. Opened as lossy, what is left is the acknowledged log without
+// some of its newest entries: none that was there at the last sync, and of those since then no more
+// than a side of the journal holds. Nothing that was deleted comes back. The end of the process
+// alone takes nothing. The log says how much was lost, which is what the policies differ in.
 func TestPowerCutBySyncPolicy(t *testing.T) {
 	for _, policy := range []SyncPolicy{SyncAlways, SyncEverySecond, SyncNever} {
 		t.Run(fmt.Sprint("policy=", policy), func(t *testing.T) {
@@ -82,7 +83,8 @@ func TestPowerCutBySyncPolicy(t *testing.T) {
 						}
 						cuts, most, mostBytes = cuts+1, max(most, lost), max(mostBytes, bytes)
 						if kind == "some sectors" && n%3 == 0 {
-							// It goes on strictly: what is left of what did not survive counts no more.
+							// It goes on strictly: what is left of what did not survive counts no
+							// more.
 							d.relaxed, d.lossy, j.relaxed = false, false, false
 							goOn(t, d, j, got)
 						}
@@ -90,7 +92,8 @@ func TestPowerCutBySyncPolicy(t *testing.T) {
 							t.Fatal(err)
 						}
 					}
-					// Only the process ends: the kernel has everything, but perhaps for the write under way.
+					// Only the process ends: the kernel has everything, but perhaps for the write
+					// under way.
 					kind := "all"
 					if c.writing {
 						kind = "newest torn"
@@ -139,8 +142,9 @@ func (d *tape) at(n int) (m moment) {
 	return m
 }
 
-// lostOf says how many entries of one of the logs that were wanted are missing at the end of got, and their bytes; less
-// than nothing if got is none of them, or one without an entry that was safe and is in it.
+// lostOf says how many entries of one of the logs that were wanted are missing at the end of got,
+// and their bytes; less than nothing if got is none of them, or one without an entry that was safe
+// and is in it.
 func lostOf(got map[uint64]string, want []map[uint64]string, safe map[uint64]string) (lost, bytes int) {
 	lost = -1
 	for _, w := range want {
@@ -179,9 +183,11 @@ func kill(t *testing.T, p *place) *place {
 	return &c
 }
 
-// TestSyncPolicyBoot opens directories after their process, or their machine, ended, under each policy. The end of a
-// machine is another name for its run; the disk keeps what a real one might lose, so only the rule speaks.
+// TestSyncPolicyBoot opens directories after their process, or their machine, ended, under each
+// policy. The end of a machine is another name for its run; the disk keeps what a real one might
+// lose, so only the rule speaks.
 func TestSyncPolicyBoot(t *testing.T) {
+	t.Parallel()
 	for _, policy := range []SyncPolicy{SyncAlways, SyncEverySecond, SyncNever} {
 		t.Run(fmt.Sprint("policy=", policy), func(t *testing.T) {
 			p := places(t)["dir"]
@@ -208,7 +214,8 @@ func TestSyncPolicyBoot(t *testing.T) {
 			} else {
 				refused(q, "second", "rejoin as a new member")
 				refused(q, "", "does not tell")
-				// Refused again, whatever is asked for now, and still there for whoever takes it as it is.
+				// Refused again, whatever is asked for now, and still there for whoever takes it as
+				// it is.
 				q.Sync = SyncAlways
 				refused(q, "second", "was started again")
 				q.Lossy = true
@@ -219,13 +226,14 @@ func TestSyncPolicyBoot(t *testing.T) {
 				refused(q, "second", "was started again") // nobody made another node of it
 				q.Lossy = true
 				s := want(q)
-				if err := errors.Join(s.boot.forgive(), s.Close()); err != nil {
+				if err := errors.Join(s.syncKeeper.clearLoss(), s.Close()); err != nil {
 					t.Fatal(err)
 				}
 				q.Lossy = false
 				want(q)
 			}
-			// The end of a process, and another policy: what was in the kernel only is brought to the disk.
+			// The end of a process, and another policy: what was in the kernel only is brought to
+			// the disk.
 			q := kill(t, p)
 			q.Sync = SyncAlways
 			want(q)
@@ -262,7 +270,8 @@ func TestSyncPolicyUnknownBoot(t *testing.T) {
 	wantLog(t, q.open(t), 1, 20, constant(1))
 }
 
-// TestSyncPolicyMemory crashes a memory disk, which is a machine of its own, and takes it from a process that ended.
+// TestSyncPolicyMemory crashes a memory disk, which is a machine of its own, and takes it from a
+// process that ended.
 func TestSyncPolicyMemory(t *testing.T) {
 	for _, policy := range []SyncPolicy{SyncAlways, SyncEverySecond, SyncNever} {
 		t.Run(fmt.Sprint("policy=", policy), func(t *testing.T) {
@@ -310,7 +319,7 @@ func TestSyncFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &place{Config: Config{Disk: new(hook.Disk), ID: "n1", Cell: "c", Sync: SyncEverySecond}}
 		s := p.founded(t)
-		s.c.InjectError = func(op string) error {
+		s.config.InjectError = func(op string) error {
 			if op == "sync" {
 				return errInjected
 			}
@@ -327,7 +336,7 @@ func TestSyncFails(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r, err := readBoot(&diskLogFile{h: h}); r.state != bootOpen || err != nil {
+		if r, err := readBoot(&memoryLogFile{h: h}); r.state != bootOpen || err != nil {
 			t.Errorf("it counts as closed: %+v, %v", r, err)
 		}
 	})
@@ -338,7 +347,8 @@ type brokenFile struct{ tapeFile }
 
 func (brokenFile) Sync() error { return errInjected }
 
-// A kernel that failed to write something acknowledged has forgotten it: the same run of the machine proves nothing.
+// A kernel that failed to write something acknowledged has forgotten it: the same run of the
+// machine proves nothing.
 func TestJournalSyncFails(t *testing.T) {
 	d := newTape()
 	d.relaxed = true

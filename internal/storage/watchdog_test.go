@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// TestPauseIsNoHangingDisk lets the timer of a write go off as it does after a pause of the whole process: at once, however
-// long that took. The write has most of its time left.
+// TestPauseIsNoHangingDisk lets the timer of a write go off as it does after a pause of the whole
+// process: at once, however long that took. The write has most of its time left.
 func TestPauseIsNoHangingDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var late atomic.Int64
-		w := watchdog{stop: 10 * time.Second, late: func(string) { late.Add(1) }}
-		r := w.begin("log", true)
-		w.step(r)
+		w := watchdog{timeout: 10 * time.Second, onTimeout: func(string) { late.Add(1) }}
+		r := w.beginOp("log", true)
+		w.onStep(r)
 		if late.Load() > 0 {
 			t.Error("a pause is taken for a hanging disk")
 		}
@@ -28,8 +28,8 @@ func TestPauseIsNoHangingDisk(t *testing.T) {
 		if late.Load() != 1 {
 			t.Errorf("late %d times after 9 s and a pause", late.Load())
 		}
-		w.end(r)
-		w.end(w.begin("log", true))
+		w.endOp(r)
+		w.endOp(w.beginOp("log", true))
 		time.Sleep(time.Minute)
 		if late.Load() != 1 {
 			t.Errorf("late %d times after the writes", late.Load())

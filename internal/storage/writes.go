@@ -6,16 +6,16 @@ import (
 	"github.com/chubbygo/chubby/internal/base/meter"
 )
 
-// Writes tells how long the disk takes for what calls wait for, and for the syncs of a relaxed policy. What removes old
-// entries is none of it: that takes long on a good disk as well, and nobody waits for it.
+// Writes measures the disk writes that calls wait for, and the syncs of a relaxed policy. It leaves
+// out the deletion of old entries, which is slow even on a good disk, and which no call waits for.
 type Writes struct {
-	Took    meter.Durations
-	slowest meter.Slowest
-	hanging func() time.Duration
+	Took           meter.Durations
+	slowest        meter.Slowest
+	longestRunning func() time.Duration
 }
 
-// note is called when a write ends.
-func (w *Writes) note(op string, began time.Time) {
+// observe records the duration of a write that has just ended.
+func (w *Writes) observe(op string, began time.Time) {
 	if op == "delete" {
 		return
 	}
@@ -24,8 +24,9 @@ func (w *Writes) note(op string, began time.Time) {
 	w.slowest.Observe(took)
 }
 
-// Slowest gives how long the slowest of the last minute took, or takes: one that has not ended counts too.
-func (w *Writes) Slowest() time.Duration { return max(w.slowest.LastMinute(), w.hanging()) }
+// Slowest returns the duration of the slowest write of the last minute, including writes that are
+// still running.
+func (w *Writes) Slowest() time.Duration { return max(w.slowest.LastMinute(), w.longestRunning()) }
 
-// Writes gives the figures of this store.
+// Writes returns the store's measurements of its writes.
 func (s *Store) Writes() *Writes { return &s.writes }

@@ -335,7 +335,8 @@ func (h *Hub) Register(key Key, from, seen uint64, limit int) (*Watch, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.mu.watches >= limit {
-		return nil, fmt.Errorf("%w: %d watches on this node; end some, or raise Limits.Watchers", fault.ErrOverloaded, h.mu.watches)
+		return nil, fmt.Errorf("%w: %d watches on this node; end some, or raise Limits.Watchers",
+			fault.ErrOverloaded, h.mu.watches)
 	}
 	// A state is readable before its events are published, so seen may be ahead of the hub.
 	now := max(seen, h.mu.revision)

@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// A directory that cannot be made is an error, and soon: some places say of it that what it is in does not exist.
+// A directory that cannot be made is an error, and soon: some places say of it that what it is in
+// does not exist.
 func TestDirCannotBeMade(t *testing.T) {
 	impossible := "/proc/chubby/a"
 	switch runtime.GOOS {

@@ -19,14 +19,15 @@ type crowdedFile struct {
 	until time.Time
 }
 
-func (f crowdedFile) chunk(id string, number uint64) ([]byte, error) {
+func (f crowdedFile) readChunk(id string, number uint64) ([]byte, error) {
 	if time.Now().Before(f.until) {
 		return nil, &fs.PathError{Op: "open", Path: snapFileName, Err: syscall.EMFILE}
 	}
-	return f.snapFile.chunk(id, number)
+	return f.snapFile.readChunk(id, number)
 }
 
-// A reader waits for a descriptor, but neither for ever nor while the node stops. The store lives on.
+// A reader waits for a descriptor, but neither for ever nor while the node stops. The store lives
+// on.
 func TestSnapshotIsReadAfterAShortage(t *testing.T) {
 	for name, c := range map[string]struct {
 		lasts, stops, waits time.Duration
@@ -43,7 +44,7 @@ func TestSnapshotIsReadAfterAShortage(t *testing.T) {
 				id := snapshot(t, s, 10, 1, data)
 				stopping, began := make(chan struct{}), time.Now()
 				defer time.AfterFunc(c.stops, func() { close(stopping) }).Stop()
-				s.c.Stopping, s.snap.file = stopping, crowdedFile{s.snap.file, began.Add(c.lasts)}
+				s.config.Stopping, s.snap.file = stopping, crowdedFile{s.snap.file, began.Add(c.lasts)}
 				_, r, err := s.Snapshots().Open(id)
 				if err != nil {
 					t.Fatal(err)

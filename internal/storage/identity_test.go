@@ -5,13 +5,13 @@ import (
 	"testing"
 )
 
-// A later release has added a field to the record that says who the node is, in the same format. Its user goes back to this
-// release, which must open the node.
+// A later release has added a field to the record that says who the node is, in the same format.
+// Its user goes back to this release, which must open the node.
 func TestIdentityOfLaterRelease(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
 		var fields map[string]any
-		b, ok := openRecord(s.identityRecord().encode())
+		b, ok := unsealRecord(s.identityRecord().encode())
 		if !ok {
 			t.Fatal("no record")
 		}

@@ -23,11 +23,13 @@ func TestStoreTwoNames(t *testing.T) {
 	p := places(t)["dir"]
 	s := p.founded(t)
 	all := []string{LogFileName, snapFileName, journalFileName}
+	var cases sync.WaitGroup // run at once, because each waits a second for bolt's lock
+	run := func(name string, f func(*testing.T)) { cases.Go(func() { t.Run(name, f) }) }
 	for name, c := range map[string]struct {
 		files []string
 		link  func(from, to string) error
 	}{"all hard": {all, os.Link}, "all symbolic": {all, os.Symlink}, "log.db": {all[:1], os.Link}} {
-		t.Run(name, func(t *testing.T) {
+		run(name, func(t *testing.T) {
 			q := places(t)["dir"]
 			if err := os.MkdirAll(q.Dir, 0o700); err != nil {
 				t.Fatal(err)
@@ -42,11 +44,13 @@ func TestStoreTwoNames(t *testing.T) {
 			}
 		})
 	}
+	cases.Wait()
 	store1(t, s, entries(2, 3, 1))
 }
 
-// TestStoreFileShrinks takes the end of a file away while it is mapped: bolt's reads fault, as they do when a disk cannot
-// be read. The process lives, the store has failed, and close returns and lets go of the directory.
+// TestStoreFileShrinks takes the end of a file away while it is mapped: bolt's reads fault, as they
+// do when a disk cannot be read. The process lives, the store has failed, and close returns and
+// lets go of the directory.
 func TestStoreFileShrinks(t *testing.T) {
 	t.Parallel()
 	var all sync.WaitGroup // at once, however many cores there are: they mostly wait for bolt
@@ -60,7 +64,7 @@ func TestStoreFileShrinks(t *testing.T) {
 		"move": {LogFileName, func(_ *testing.T, s *Store) { _ = s.Logs().DeleteRange(9, 10) }},
 		"read": {LogFileName, func(_ *testing.T, s *Store) { s.log.ring.clear(); _ = s.Logs().GetLog(3, new(raft.Log)) }},
 		"snapshot": {snapFileName, func(t *testing.T, s *Store) {
-			if _, err := readSnapshot(s, s.snap.head().ID); !errors.Is(err, fault.ErrCorrupt) {
+			if _, err := readSnapshot(s, s.snap.newestMeta().ID); !errors.Is(err, fault.ErrCorrupt) {
 				t.Errorf("read: %v, want ErrCorrupt", err)
 			}
 		}},
@@ -134,7 +138,7 @@ func freelistOf(t *testing.T, path string) uint64 {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, list, err := (&boltChecker{f: f, name: path}).metas(info.Size())
+	_, list, err := (&boltChecker{f: f, name: path}).checkMetaPages(info.Size())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -178,10 +182,11 @@ func TestBoltFreelist(t *testing.T) {
 	}
 }
 
-// TestStoreUnreadable reads from a disk that says it cannot: that is no damage, whose cure would be to remove everything.
+// TestStoreUnreadable reads from a disk that says it cannot: that is no damage, whose cure would be
+// to remove everything.
 func TestStoreUnreadable(t *testing.T) {
 	err := checkBoltPages(unreadableFile{}, 1<<20, LogFileName, nil)
-	if _, journal := scanJournal(unreadableFile{}, 1, journalSide); errors.Is(journal, fault.ErrCorrupt) || !errors.Is(journal, errInjected) {
+	if _, journal := scanJournal(unreadableFile{}, 1, journalSideBytes); errors.Is(journal, fault.ErrCorrupt) || !errors.Is(journal, errInjected) {
 		t.Errorf("journal: %v", journal)
 	}
 	if errors.Is(err, fault.ErrCorrupt) || !errors.Is(err, errInjected) {

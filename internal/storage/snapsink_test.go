@@ -9,8 +9,9 @@ import (
 	"github.com/chubbygo/chubby/internal/base/sum"
 )
 
-// A snapshot is written in pieces of any size, and its sum is that of the whole: on every machine, or a node could not read what
-// it wrote itself, nor a member what it was sent. Some implementations fail when the last piece just fills their buffer.
+// A snapshot is written in pieces of any size, and its sum is that of the whole: on every machine,
+// or a node could not read what it wrote itself, nor a member what it was sent. Some
+// implementations fail when the last piece just fills their buffer.
 func TestSnapshotSumOfPieces(t *testing.T) {
 	p := places(t)["memory"]
 	s := p.founded(t)
@@ -30,12 +31,12 @@ func TestSnapshotSumOfPieces(t *testing.T) {
 		if err := k.Close(); err != nil {
 			t.Fatal(err)
 		}
-		records, err := s.snap.file.list()
+		records, err := s.snap.file.listSnapshots()
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, r := range records {
-			b, _ := openRecord(r.meta)
+			b, _ := unsealRecord(r.meta)
 			var m snapMeta
 			if err := json.Unmarshal(b, &m); err != nil || m.Sum != sum.Of(data) {
 				t.Fatalf("pieces of %d and %d bytes: sum %x, want %x (%v)", first, 32-first, m.Sum, sum.Of(data), err)

@@ -14,9 +14,10 @@ import (
 	"github.com/chubbygo/chubby/internal/test/iotrace"
 )
 
-// Goal: what a failed sync has left in the kernel's memory only is not taken for durable. Method: on the disk, bolt's files lack the
-// meta page of their newest transaction, which whoever reads them sees. A process opens the directory and writes. Whenever it syncs
-// one of the files the power fails, and the disk has all that was written but meta pages.
+// Goal: what a failed sync has left in the kernel's memory only is not taken for durable. Method:
+// on the disk, bolt's files lack the meta page of their newest transaction, which whoever reads
+// them sees. A process opens the directory and writes. Whenever it syncs one of the files the power
+// fails, and the disk has all that was written but meta pages.
 func TestFailedSyncIsNotBelieved(t *testing.T) {
 	const name = "CHUBBY_FAILED_SYNC"
 	if dir := os.Getenv(name); dir != "" {
@@ -46,7 +47,8 @@ func TestFailedSyncIsNotBelieved(t *testing.T) {
 		}
 		return b
 	}
-	// unsynced has the last thing that happens to a file be a transaction whose meta page does not reach the disk.
+	// unsynced has the last thing that happens to a file be a transaction whose meta page does not
+	// reach the disk.
 	unsynced := func(name string, transaction func() error) {
 		t.Helper()
 		before := read(name)
@@ -62,7 +64,7 @@ func TestFailedSyncIsNotBelieved(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	unsynced(LogFileName, log.noteWhole)
+	unsynced(LogFileName, log.markComplete)
 	unsynced(snapFileName, func() error { // as an earlier release, which changes the file in place
 		inOneFile(t, p, func(tx *bbolt.Tx) error { return tx.DeleteBucket([]byte(oldest)) })
 		return nil

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// A node was closed: log.db has everything that its journal has. Then the journal is lost, or its header is damaged. All of
-// the node's data is there, so Open must take it, or at least Recover.
+// A node was closed: log.db has everything that its journal has. Then the journal is lost, or its
+// header is damaged. All of the node's data is there, so Open must take it, or at least Recover.
 func TestClosedNodeWithoutJournal(t *testing.T) {
 	for name, harm := range map[string]func(path string) error{
 		"missing": os.Remove,
@@ -44,7 +44,8 @@ func TestClosedNodeWithoutJournal(t *testing.T) {
 	}
 }
 
-// A damaged header has the journal made anew. A crash before log.db names the new one leaves a directory that opens.
+// A damaged header has the journal made anew. A crash before log.db names the new one leaves a
+// directory that opens.
 func TestJournalMadeAnewWithoutBeingNamed(t *testing.T) {
 	p := places(t)["dir"]
 	s := p.founded(t)
@@ -60,7 +61,7 @@ func TestJournalMadeAnewWithoutBeingNamed(t *testing.T) {
 	at := len(journalMagic) + 1
 	id, side := binary.BigEndian.Uint64(b[at:]), int64(binary.BigEndian.Uint64(b[at+8:]))
 	clear(b[:journalPage])
-	copy(b, journalFileHeader(successor(id), side)) // the records behind it are those of the old one, of which the crash left some
+	copy(b, journalFileHeader(replacementJournalID(id), side)) // the records behind it are those of the old one, of which the crash left some
 	if err := os.WriteFile(path, b, 0o600); err != nil {
 		t.Fatal(err)
 	}

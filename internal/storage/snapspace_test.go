@@ -11,14 +11,15 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// wantStored checks how many snapshots take room, complete or not: files in a directory, or records on a memory disk.
+// wantStored checks how many snapshots take room, complete or not: files in a directory, or records
+// on a memory disk.
 func wantStored(t *testing.T, s *Store, want int) {
 	t.Helper()
-	records, err := s.snap.file.list()
+	records, err := s.snap.file.listSnapshots()
 	got := len(records)
-	if s.c.Dir != "" {
+	if s.config.Dir != "" {
 		var files []string
-		files, err = filepath.Glob(filepath.Join(s.c.Dir, snapFileName+"*"))
+		files, err = filepath.Glob(filepath.Join(s.config.Dir, snapFileName+"*"))
 		got = len(files)
 	}
 	if err != nil || got != want {
@@ -26,13 +27,13 @@ func wantStored(t *testing.T, s *Store, want int) {
 	}
 }
 
-// A cell has filled its disk and deletes. The space of its large snapshot goes back to the file system while the node runs, but not
-// before the last reader of that snapshot has finished.
+// A cell has filled its disk and deletes. The space of its large snapshot goes back to the file
+// system while the node runs, but not before the last reader of that snapshot has finished.
 func TestSnapshotsGiveBackDisk(t *testing.T) {
 	p := places(t)["dir"]
 	s := p.founded(t)
-	s.snap.chunk = snapChunkBytes
-	large, small := blob(1, snapSlack+1<<20), blob(2, 1<<10)
+	s.snap.chunkBytes = snapChunkBytes
+	large, small := blob(1, snapSlackBytes+1<<20), blob(2, 1<<10)
 	old := snapshot(t, s, 10, 1, large)
 	_, reader, err := s.Snapshots().Open(old)
 	if err == nil {
@@ -53,13 +54,14 @@ func TestSnapshotsGiveBackDisk(t *testing.T) {
 	}
 }
 
-// A snapshot that does not fit leaves something of the disk: without that, nobody could delete what fills it. A snapshot that fits
-// into the room of the older one is written however little the disk has.
+// A snapshot that does not fit leaves something of the disk: without that, nobody could delete what
+// fills it. A snapshot that fits into the room of the older one is written however little the disk
+// has.
 func TestSnapshotLeavesRoom(t *testing.T) {
 	p := places(t)["dir"]
 	s := p.founded(t)
-	s.snap.chunk = snapChunkBytes
-	size := int64(snapReserve + 7<<20) // of the disk
+	s.snap.chunkBytes = snapChunkBytes
+	size := int64(snapReserveBytes + 7<<20) // of the disk
 	free := func() (int64, error) {
 		files, err := filepath.Glob(filepath.Join(p.Dir, snapFileName+"*"))
 		left := size
@@ -70,14 +72,14 @@ func TestSnapshotLeavesRoom(t *testing.T) {
 		}
 		return left, err
 	}
-	s.c.Free = free
+	s.config.Free = free
 	data := blob(1, 3<<20)
 	snapshot(t, s, 10, 1, data)
 	k, err := s.Snapshots().Create(1, 11, 1, raft.Configuration{}, 1, nil)
 	for i := 0; err == nil && i < 30; i++ {
 		_, err = k.Write(data[:1<<20])
 	}
-	if left, _ := free(); !errors.Is(err, fault.ErrNoSpace) || left < snapReserve-4<<20 {
+	if left, _ := free(); !errors.Is(err, fault.ErrNoSpace) || left < snapReserveBytes-4<<20 {
 		t.Errorf("%v with %d bytes left", err, left)
 	}
 	if err := k.Cancel(); err != nil {
@@ -91,8 +93,8 @@ func TestSnapshotLeavesRoom(t *testing.T) {
 	wantSnapshots(t, s, map[string][]byte{id: data, next: data}, next, id)
 }
 
-// While a node writes a snapshot, the cell leader sends it a newer one. What was written of the first must go, or each such snapshot
-// takes room for as long as the node runs.
+// While a node writes a snapshot, the cell leader sends it a newer one. What was written of the
+// first must go, or each such snapshot takes room for as long as the node runs.
 func TestOvertakenSnapshotLeavesNothing(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
@@ -104,7 +106,7 @@ func TestOvertakenSnapshotLeavesNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		snapshot(t, s, 55, 1, blob(2, testChunk))
-		if err := k.Close(); !errors.Is(err, errSnapshotOld) {
+		if err := k.Close(); !errors.Is(err, errSnapshotOvertaken) {
 			t.Fatalf("%v, want errSnapshotOld", err)
 		}
 		_ = k.Cancel() // as raft does
