@@ -24,66 +24,88 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Cell is the cell of a dialled Client: one stream to each member, one of which is home.
+// Cell is the cell of a dialled Client. It keeps one stream to each member. One of the members is
+// the home, which gets the calls.
 //
-// Goroutines: one for each address, which dials and waits for the stream to break (memberLink.run); two for each stream;
-// one that chooses the home (steer); the Client's keeper. All are the transport's, which Close closes last.
+// Each address has a goroutine that dials and waits for the stream to break (memberLink.run), and
+// each stream has two more. One goroutine chooses the home (chooseHomeLoop), and one is the
+// Client's keeper. The transport owns them all, and Close closes it last.
 type Cell struct {
-	opts      Config
-	transport *transport.Transport
-	clock     clock.Clock
-	owner     atomic.Pointer[Owner] // nil until a majority has answered
-	principal string                // of the Client; set before owner
-	numbers   atomic.Uint64         // the last number that was given to a watch, a list or a backup
-	learning  atomic.Bool           // a member is asked for the others
+	opts         Config
+	transport    *transport.Transport
+	clock        clock.Clock
+	owner        atomic.Pointer[Owner] // the Client; nil until a majority has answered
+	principal    string                // the Client's principal; set before owner
+	lastCursorID atomic.Uint64         // the last id given to a watch, a list or a backup
+	discovering  atomic.Bool           // a request for the list of members is running
 
-	// ctx ends when the Client's own goroutines must, after halt is closed, which is when calls must.
-	ctx    context.Context
-	cancel context.CancelFunc
-	halt   chan struct{}
-	done   chan struct{}   // closed when Close is through
-	look   chan struct{}   // cap 1: the home is in doubt, or there is none
-	turns  transport.Turns // attempts to reach any member
+	// ctx ends when the Client's own goroutines must stop. That is after halt is closed.
+	ctx           context.Context
+	cancel        context.CancelFunc
+	halt          chan struct{}   // closed when calls must return
+	done          chan struct{}   // closed when Close has finished
+	checkHome     chan struct{}   // asks chooseHomeLoop to check the home; capacity 1
+	reconnectRace transport.Turns // attempts to reach any member after all were lost
 
 	mu struct {
 		sync.Mutex
-		links     []*memberLink      // never changed in place
-		cell      cellIdentity       // the one that the Client belongs to
-		home      *memberConn        // nil: none
-		inContact bool               // home was in contact with a cell leader when it was last asked
-		silent    bool               // home gave no answer when it was last asked
-		apart     time.Time          // when inContact or silent changed, or when there was a member again
-		quorate   time.Time          // when a member was last asked that said so; there was a majority shortly before
-		cutOff    time.Time          // when there was no member at all last
-		dials     int                // attempts to connect that are under way
-		dialled   time.Time          // when the last of them began
-		took      time.Duration      // about what a call needs that waits for a majority
-		changed   chan struct{}      // closed and replaced when home or a link changes
-		company   context.Context    // ends, and is replaced, when there is another member that could renew sessions
-		gathered  context.CancelFunc // of company
-		closing   bool
+		links      []*memberLink // one link for each address; replaced, never changed in place
+		cell       cellIdentity  // the cell that the Client belongs to
+		home       *memberConn   // the member that gets the calls, or nil
+		inContact  bool          // at its last check the home was in contact with a cell leader
+		homeSilent bool          // the home did not answer its last check
+		// homeChangedAt is when inContact or homeSilent last changed, a home was chosen, or a
+		// member was reached while there was no home.
+		homeChangedAt time.Time
+		// quorumSeenAt is when the client last asked a member that then reported contact with a
+		// cell leader. The cell had a majority shortly before that.
+		quorumSeenAt    time.Time
+		disconnectedAt  time.Time     // when the client last had no stream to any member
+		activeDials     int           // attempts to connect that are running
+		lastDialAt      time.Time     // when the latest attempt to connect began
+		quorumRoundTrip time.Duration // estimated time of a call that waits for a majority
+		changed         chan struct{} // closed and replaced when the home or a link changes
+		// untilNewConn ends, and is replaced, when there is a new connection that could carry
+		// KeepAlives.
+		untilNewConn  context.Context
+		signalNewConn context.CancelFunc // ends untilNewConn
+		closing       bool
 	}
 }
 
 var _ cell.Cell = (*Cell)(nil)
 
 const (
-	contactTime   = time.Second           // for an answer whether a member is in contact
-	glanceEvery   = 50 * time.Millisecond // between such questions for calls that are not answered yet
-	attachTime    = 20 * time.Second      // long, because a handshake would have to be made again
-	tryPauseMin   = 2 * time.Millisecond  // between attempts of one call; doubling
-	tryPauseMax   = time.Second
-	dialPauseMin  = 10 * time.Millisecond // between attempts to connect; doubling
-	dialPauseMax  = 2 * time.Second
-	steerPauseMin = 100 * time.Millisecond // between looks for a member that is in contact; doubling
-	steerPauseMax = 2 * time.Second
-	callsMax      = 1024 // of one stream, and as many urgent ones; below what a member allows, which ends calls after their answers
+	// contactTimeout is how long a member has to say whether it is in contact with a cell leader.
+	contactTimeout = time.Second
+	// minHomeCheckInterval limits how often slow calls cause a check of the home.
+	minHomeCheckInterval = 50 * time.Millisecond
+	// attachTimeout bounds the first calls on a new stream. It is long because giving up would
+	// waste the handshake.
+	attachTimeout = 20 * time.Second
+
+	// The backoff between attempts of one call doubles between these bounds.
+	minRetryBackoff = 2 * time.Millisecond
+	maxRetryBackoff = time.Second
+	// The backoff between attempts to connect to one address doubles between these bounds.
+	minDialBackoff = 10 * time.Millisecond
+	maxDialBackoff = 2 * time.Second
+	// The backoff between searches for a member with contact to a cell leader doubles between these
+	// bounds.
+	minHomeSearchBackoff = 100 * time.Millisecond
+	maxHomeSearchBackoff = 2 * time.Second
+
+	// maxCallsPerStream bounds the ordinary calls on one stream, and separately the urgent calls.
+	// It is below the member's limit, because the member still counts a call for a moment after it
+	// has answered.
+	maxCallsPerStream = 1024
 )
 
-// errNoMember means that there was no home for a while.
+// errNoMember means that an attempt found no home to send the call to.
 var errNoMember = errors.New("there was nobody to ask")
 
-// Config is what a dialled cell works by. Fields that chubby.DialOptions has too are explained there.
+// Config configures the cell of a dialled Client. chubby.DialOptions explains the fields that it
+// has too.
 type Config struct {
 	Addrs      []string
 	Cell       string
@@ -95,36 +117,48 @@ type Config struct {
 	Security *transport.Security
 	Clock    clock.Clock
 	Logger   *slog.Logger
-	Calls    *pace.Calls // those of the Client that are on their way
-	// Allows says whether a member may be dialled at an address that the cell tells; nil = wherever it is.
+	Calls    *pace.Calls // counts the Client's calls in flight
+	// Allows reports whether the Client may dial an address that a member has named. If it is nil,
+	// all addresses are allowed.
 	Allows func(addr string) bool
 }
 
-// Owner is the Client that uses the cell. Nothing here blocks but EndSessions.
+// Owner is the Client that uses the cell. Only EndSessions may block.
 type Owner interface {
-	Sessions() []uint64    // those that live
-	Lease() time.Duration  // the shortest of theirs; 0 = there are none
-	Ended(session uint64)  // the cell has ended one
-	Told(o wire.Owner)     // what became of a Lock command
-	Review()               // what became of others may have been missed
-	Waits() bool           // for what becomes of some
-	NewEpoch(epoch uint64) // the cell was restored or recovered
-	Saw(revision uint64)   // something of that revision was answered
-	EndSessions()          // in the cell too, as far as that can be reached soon
-	Halt()                 // here
+	Sessions() []uint64    // returns the ids of the live sessions
+	Lease() time.Duration  // returns the shortest lease of the sessions, or 0 if there is none
+	Ended(session uint64)  // is called when the cell has ended a session
+	Told(o wire.Owner)     // is called with the pushed outcome of a Lock command
+	Review()               // is called when outcomes of Lock commands may have been missed
+	Waits() bool           // reports whether a call waits for the outcome of a Lock command
+	NewEpoch(epoch uint64) // is called when the cell was restored or recovered
+	Saw(revision uint64)   // is called with a revision that an answer has shown
+	EndSessions()          // ends the sessions in the cell, if it can be reached soon
+	Halt()                 // ends the sessions in this process
 }
 
-// New begins to connect.
+// New returns a Cell, and begins to connect to the addresses.
 func New(o Config) (*Cell, error) {
-	r := &Cell{opts: o, clock: o.Clock, halt: make(chan struct{}), done: make(chan struct{}), look: make(chan struct{}, 1)}
+	r := &Cell{
+		opts:      o,
+		clock:     o.Clock,
+		halt:      make(chan struct{}),
+		done:      make(chan struct{}),
+		checkHome: make(chan struct{}, 1),
+	}
 	r.mu.changed = make(chan struct{})
-	t, err := transport.New(transport.Config{Network: o.Network, Security: o.Security, Level: level.Release, Logger: o.Logger})
+	t, err := transport.New(transport.Config{
+		Network:  o.Network,
+		Security: o.Security,
+		Level:    level.Release,
+		Logger:   o.Logger,
+	})
 	if err != nil {
 		return nil, err
 	}
 	r.transport = t
 	r.ctx, r.cancel = context.WithCancel(t.Life())
-	r.mu.company, r.mu.gathered = context.WithCancel(r.ctx)
+	r.mu.untilNewConn, r.mu.signalNewConn = context.WithCancel(r.ctx)
 	for _, addr := range o.Addrs {
 		r.mu.links = append(r.mu.links, r.newLink(addr, false))
 	}
@@ -134,33 +168,35 @@ func New(o Config) (*Cell, error) {
 	return r, nil
 }
 
-// Meet waits until a majority of the addresses leads to one cell, and gives what a member tells of it. When all were tried in vain
-// but some, a member there is asked for the others.
+// Meet waits until a majority of the addresses leads to one cell, and returns what a member says
+// about that cell. If every address was tried and too few answered, it asks a member that answered
+// for the addresses of the others.
 func (r *Cell) Meet(ctx context.Context) (wire.Attached, error) {
-	for inquiries := 0; ; {
-		_, changed := r.home() // before anything is looked at, so that no news is missed
-		r.follow()
+	for discoveries := 0; ; {
+		_, changed := r.home() // take the channel first, so that no change is missed
+		r.followMajorityCell()
 		r.mu.Lock()
-		members, lacks, split := r.members(), r.lacks(), r.split()
-		_, votes := r.poll()
+		members, linkErrs, splitErr := r.members(), r.linkErrors(), r.checkSingleCell()
+		_, votes := r.tallyCells()
 		majority, all := r.majority(), len(r.mu.links)
-		open := 0 // addresses that may yet lead there too
+		undecided := 0 // addresses that may still lead to the cell
 		var refused error
-		var witness *memberConn // who may know where the others are
+		var connected *memberConn // a connected member, which may know where the others are
 		tried := 0
 		for _, l := range r.mu.links {
-			if l.open() {
-				witness = l.conn
+			if l.isConnected() {
+				connected = l.conn
 			}
-			if l.open() || l.fails > 0 {
+			if l.isConnected() || l.dialFailures > 0 {
 				tried++
 			}
 			switch {
 			case l.conn != nil:
-			case errors.Is(l.err, fault.ErrWrongCell), errors.Is(l.err, fault.ErrPermission): // it will not answer otherwise
-				refused = l.lack()
-			case r.opts.MaxRetries == 0 || l.fails <= r.opts.MaxRetries:
-				open++
+			// This address will give the same refusal again.
+			case errors.Is(l.err, fault.ErrWrongCell), errors.Is(l.err, fault.ErrPermission):
+				refused = l.unusableError()
+			case r.opts.MaxRetries == 0 || l.dialFailures <= r.opts.MaxRetries:
+				undecided++
 			}
 		}
 		r.mu.Unlock()
@@ -169,65 +205,77 @@ func (r *Cell) Meet(ctx context.Context) (wire.Attached, error) {
 		}
 		why := refused
 		if why == nil {
-			why = split
+			why = splitErr
 		}
-		if votes+open < majority && why != nil {
+		if votes+undecided < majority && why != nil {
 			return wire.Attached{}, why
 		}
-		if witness != nil && tried == all && r.inquire(witness) {
-			inquiries++
+		if connected != nil && tried == all && r.startDiscovery(connected) {
+			discoveries++
 		}
-		if votes+open >= majority || inquiries == 1 && r.learning.Load() {
+		if votes+undecided >= majority || discoveries == 1 && r.discovering.Load() {
 			select {
 			case <-changed:
 				continue
 			case <-ctx.Done():
-				lacks = append(lacks, ctx.Err())
+				linkErrs = append(linkErrs, ctx.Err())
 			}
 		}
-		return wire.Attached{}, fmt.Errorf("%w: %d of %d members answered: %w", fault.ErrNoQuorum, votes, all, errors.Join(lacks...))
+		return wire.Attached{}, fmt.Errorf("%w: %d of %d members answered: %w",
+			fault.ErrNoQuorum, votes, all, errors.Join(linkErrs...))
 	}
 }
 
-// Serve begins to carry the calls of its owner.
+// Serve sets the Client that owns the Cell, and begins to choose a home for its calls.
 func (r *Cell) Serve(owner Owner, principal string) {
 	r.principal = principal
 	r.owner.Store(&owner)
-	r.transport.TryGo(r.steer)
+	r.transport.TryGo(r.chooseHomeLoop)
 }
 
-// verdict is what came of one attempt of a call.
-type verdict struct {
-	done    bool  // err is what the call returns, with ErrUncertain if an attempt may have taken effect
-	offered bool  // the attempt may have taken effect, or may yet
-	refused bool  // for want of room: err is what the call returns, unless an earlier attempt may have taken effect
-	busy    bool  // the same for a call that does not end with it; it asks again however few attempts are allowed
-	err     error // nil if done, or why there is no answer
+// attemptResult is the result of one attempt of a call.
+type attemptResult struct {
+	// done means that the call ends. It returns err, wrapped in ErrUncertain if an attempt may have
+	// taken effect.
+	done bool
+	// uncertain means that this attempt may have taken effect, or may still do so.
+	uncertain bool
+	// refused means that the cell had no room. The call returns err, unless an earlier attempt may
+	// have taken effect.
+	refused bool
+	// busy means that the cell is overloaded and the call tries again. The attempt does not count
+	// against the limit on retries.
+	busy bool
+	err  error // why the attempt failed; nil after success
 }
 
-// patientIf keeps overload from ending a call if patient is true: the caller has waited for long and would lose its place, or a
-// lock would stay with nobody.
-func (v verdict) patientIf(patient bool) verdict {
-	if patient && v.refused && errors.Is(v.err, fault.ErrOverloaded) {
+// retryOverloadIf keeps overload from ending a call if retry is true. That is for a caller that has
+// waited long and would lose its place, or whose lock would stay held with no holder to release it.
+func (v attemptResult) retryOverloadIf(retry bool) attemptResult {
+	if retry && v.refused && errors.Is(v.err, fault.ErrOverloaded) {
 		v.refused, v.busy = false, true
 	}
 	return v
 }
 
-// try makes attempts at the home, whichever it is by then, until one settles the call. ctx, lost (see cell.propose),
-// retries unless they are 0, and Close end it before that.
-func (r *Cell) try(ctx context.Context, lost <-chan struct{}, retries int, attempt func(c *memberConn, offered bool) verdict) error {
+// retry makes attempts, each at the current home, until one settles the call. It gives up when ctx
+// ends, when lost is closed (see cell.Cell.Propose), when the Cell is closed, or after retries more
+// attempts unless that is 0.
+func (r *Cell) retry(
+	ctx context.Context, lost <-chan struct{}, retries int, attempt func(c *memberConn, uncertain bool) attemptResult,
+) error {
 	if err := rule.Ended(ctx); err != nil {
 		return err
 	}
-	began, offered := time.Now(), false
+	began, uncertain := time.Now(), false
 	fail := func(err error) error {
-		if offered {
+		if uncertain {
 			err = fmt.Errorf("%w: %w", fault.ErrUncertain, err)
 		}
 		return err
 	}
-	// wait waits for news of the members, and no longer than d. It returns why the call ends instead.
+	// wait waits at most d for a change of the home or the links. It returns an error if the call
+	// must end instead.
 	wait := func(changed <-chan struct{}, d time.Duration) error {
 		t := time.NewTimer(d)
 		defer t.Stop()
@@ -244,30 +292,32 @@ func (r *Cell) try(ctx context.Context, lost <-chan struct{}, retries int, attem
 		return nil
 	}
 	var last error
-	pause := pace.Pause{Min: tryPauseMin, Max: tryPauseMax}
+	pause := pace.Pause{Min: minRetryBackoff, Max: maxRetryBackoff}
 	for tries := 0; retries == 0 || tries <= retries; tries++ {
 		home, changed := r.home()
-		for until := time.Now().Add(tryPauseMax); home == nil && time.Now().Before(until); home, changed = r.home() {
-			if err := wait(changed, time.Until(until)); err != nil { // not for long, most likely
+		for until := time.Now().Add(maxRetryBackoff); home == nil && time.Now().Before(until); {
+			// Most likely there will be a home again soon.
+			if err := wait(changed, time.Until(until)); err != nil {
 				return err
 			}
+			home, changed = r.home()
 		}
 		if home == nil {
 			last = errNoMember
 			continue
 		}
-		v := attempt(home, offered)
-		offered = offered || v.offered
+		v := attempt(home, uncertain)
+		uncertain = uncertain || v.uncertain
 		switch {
 		case v.done && v.err == nil:
 			return nil
-		case v.done, v.refused && !offered:
+		case v.done, v.refused && !uncertain:
 			return fail(v.err)
 		case v.busy:
 			tries--
 		}
 		last = v.err
-		r.doubt()
+		r.requestHomeCheck()
 		if err := wait(changed, pause.Next()); err != nil {
 			return err
 		}
@@ -275,56 +325,67 @@ func (r *Cell) try(ctx context.Context, lost <-chan struct{}, retries int, attem
 	return fail(r.Explain(fmt.Errorf("%d attempts, the last one: %w", retries+1, last)))
 }
 
-// A member that answers with one of these has not begun with the call.
+// A member that answers with one of these errors has not begun to execute the call.
 var (
-	// final are what every member says, again and again.
-	final = [...]error{fault.ErrBadOptions, fault.ErrBadPath, fault.ErrTooLarge, fault.ErrPermission, fault.ErrConflict, fault.ErrLagged}
-	// full are what passes, but not for whoever is already too many.
-	full = [...]error{fault.ErrOverloaded, fault.ErrNoSpace}
-	// elsewhere are what it says because it is not the one to ask now.
-	elsewhere = [...]error{transport.ErrNotFounded, transport.ErrNoHandler, fault.ErrWrongCell, fault.ErrClosed, fault.ErrNoLeader, fault.ErrNoQuorum}
+	// permanentErrors are refusals that every member would repeat.
+	permanentErrors = [...]error{
+		fault.ErrBadOptions, fault.ErrBadPath, fault.ErrTooLarge,
+		fault.ErrPermission, fault.ErrConflict, fault.ErrLagged,
+	}
+	// capacityErrors say that the cell has no room now. The call is refused instead of retried.
+	capacityErrors = [...]error{fault.ErrOverloaded, fault.ErrNoSpace}
+	// wrongMemberErrors say that this member cannot serve the call now, though another one may.
+	wrongMemberErrors = [...]error{
+		transport.ErrNotFounded, transport.ErrNoHandler, fault.ErrWrongCell,
+		fault.ErrClosed, fault.ErrNoLeader, fault.ErrNoQuorum,
+	}
 )
 
-// faultVerdict judges an attempt that got an error instead of an answer. asks tells that it can have had no effect.
+// classifyError returns the result of an attempt that got an error instead of an answer. readOnly
+// says that the call cannot have had an effect.
 //
-// Only the member's own word about this very call can make certain that it was not carried out. Everything else, a stream
-// that breaks above all, says nothing about it, whatever the reason was: the command may be in the log by then. If that
-// read as a refusal, the call's sequence number would go to the next command, which would get the answer of this one.
-func faultVerdict(err error, asks bool) verdict {
-	v := verdict{err: err}
+// Only the member's answer to this very call can prove that the call was not executed. Any other
+// error, above all a broken stream, proves nothing: the command may be in the log by then. If such
+// an error counted as a refusal, the call's sequence number would go to the next command, which
+// would get this command's answer.
+func classifyError(err error, readOnly bool) attemptResult {
+	v := attemptResult{err: err}
 	if errors.Is(err, transport.ErrNotSent) {
 		return v
 	}
-	answer := answerIn(err)
+	answer := remoteErrorOf(err)
 	if answer == nil || errors.Is(answer, fault.ErrUncertain) {
-		v.offered = !asks
+		v.uncertain = !readOnly
 		return v
 	}
 	is := func(what error) bool { return errors.Is(answer, what) }
-	v.done = slices.ContainsFunc(final[:], is)
-	v.refused = slices.ContainsFunc(full[:], is)
-	v.offered = !asks && !v.done && !v.refused && !slices.ContainsFunc(elsewhere[:], is)
+	v.done = slices.ContainsFunc(permanentErrors[:], is)
+	v.refused = slices.ContainsFunc(capacityErrors[:], is)
+	v.uncertain = !readOnly && !v.done && !v.refused && !slices.ContainsFunc(wrongMemberErrors[:], is)
 	return v
 }
 
-// readVerdict judges an attempt of a call that changes nothing.
-func readVerdict(err error) verdict {
+// classifyRead returns the result of an attempt of a call that changes nothing.
+func classifyRead(err error) attemptResult {
 	if err == nil {
-		return verdict{done: true}
+		return attemptResult{done: true}
 	}
-	return faultVerdict(err, true)
+	return classifyError(err, true)
 }
 
-// answerIn gives the error that the member answered this very call with, nil if there is none. What is wrapped does not
-// count: the reason why a stream broke may be the answer to another call.
-func answerIn(err error) error {
+// remoteErrorOf returns the error with which the member answered this very call, or nil if there is
+// none. It does not unwrap err, because the reason why a stream broke may be the answer to another
+// call.
+func remoteErrorOf(err error) error {
 	if answer, ok := err.(*transport.RemoteError); ok {
 		return answer
 	}
 	return nil
 }
 
-func (r *Cell) Propose(ctx context.Context, raw []byte, urgent bool, lost <-chan struct{}) (result command.Result, err error) {
+func (r *Cell) Propose(
+	ctx context.Context, raw []byte, urgent bool, lost <-chan struct{},
+) (result command.Result, err error) {
 	if len(raw) > command.Max {
 		return result, fmt.Errorf("%w: a command of %d bytes, at most %d", fault.ErrTooLarge, len(raw), command.Max)
 	}
@@ -332,79 +393,88 @@ func (r *Cell) Propose(ctx context.Context, raw []byte, urgent bool, lost <-chan
 	if urgent {
 		kind = wire.KindUrgent
 		if lost != nil {
-			retries = 0 // given up, it would leave a lock to nobody for as long as the session lives
+			// Never give up, or the lock would stay held with no holder for as long as the session
+			// lives.
+			retries = 0
 		}
 	}
-	err = r.try(ctx, lost, retries, func(c *memberConn, offered bool) verdict {
-		// A member of an older release could not read it. Nor could the cell use it while it has such a member.
+	err = r.retry(ctx, lost, retries, func(c *memberConn, uncertain bool) attemptResult {
+		// A member of an older release could not decode the command, and the cell cannot use the
+		// command while it has such a member.
 		has := max(1, c.stream.Other().Level)
 		if need := command.NeedsOf(raw, has); need > has {
-			return verdict{done: true, err: level.Early(need)}
+			return attemptResult{done: true, err: level.Early(need)}
 		}
 		answer, err := c.call(ctx, kind, raw, wire.CallTime)
 		if err != nil {
-			return faultVerdict(err, false).patientIf(urgent) // room is kept for urgent commands, so this overload will pass
+			// The cell keeps room for urgent commands, so their overload will pass.
+			return classifyError(err, false).retryOverloadIf(urgent)
 		}
 		s, got, _, err := wire.ParseOutcome(answer)
 		if err != nil {
 			c.stream.Fail(err)
-			return verdict{offered: true, err: err}
+			return attemptResult{uncertain: true, err: err}
 		}
 		switch s {
 		case wire.Applied:
-			if got.Code == command.SessionExpired && offered {
+			if got.Code == command.SessionExpired && uncertain {
 				// An earlier copy may have been executed while the session lived.
-				return verdict{done: true, err: fault.ErrSessionExpired}
+				return attemptResult{done: true, err: fault.ErrSessionExpired}
 			}
 			result = got
-			return verdict{done: true}
+			return attemptResult{done: true}
 		case wire.Unknown:
-			return verdict{offered: true, err: errNoAnswerYet}
+			return attemptResult{uncertain: true, err: errNoAnswerYet}
 		case wire.Overloaded:
 			r.opts.Calls.Refuse()
-			return verdict{refused: true, err: fault.ErrOverloaded}
+			return attemptResult{refused: true, err: fault.ErrOverloaded}
 		case wire.NoSpace:
-			return verdict{refused: true, err: fault.ErrNoSpace}
+			return attemptResult{refused: true, err: fault.ErrNoSpace}
 		}
-		return verdict{err: errNoAnswerYet}
+		return attemptResult{err: errNoAnswerYet}
 	})
 	return result, err
 }
 
-// errNoAnswerYet means that a member has no answer of the cell yet.
+// errNoAnswerYet means that the member has not got the cell's answer yet.
 var errNoAnswerYet = errors.New("the cell has not answered yet")
 
 func (r *Cell) Establish(ctx context.Context, c *command.Command) (e cell.Established, err error) {
 	payload := wire.AppendOpening(nil, &wire.Opening{Name: c.Name, Lease: c.Lease, Grace: c.Grace, Caching: c.Caching})
-	err = r.try(ctx, nil, r.opts.MaxRetries, func(m *memberConn, _ bool) verdict {
-		// Each attempt asks for a session of its own, whose lease begins to count here. One that was opened although its
-		// answer got lost ends by itself.
+	err = r.retry(ctx, nil, r.opts.MaxRetries, func(m *memberConn, _ bool) attemptResult {
+		// Each attempt opens a session of its own, whose lease counts from now. If a session was
+		// opened but the answer was lost, that session expires by itself.
 		sent := r.clock.Boot()
-		o, err := ask(ctx, m, wire.KindEstablish, payload, wire.EstablishTime+wire.CallTime, wire.ParseOpened)
+		o, err := callAndDecode(ctx, m, wire.KindEstablish, payload, wire.EstablishTime+wire.CallTime, wire.ParseOpened)
 		if err != nil {
-			return faultVerdict(err, false)
+			return classifyError(err, false)
 		}
-		if !r.has(m) { // and its sessions have ended
-			return verdict{offered: true, err: errLeft}
+		// If the Client has moved to another cell meanwhile, the sessions of the old one have
+		// ended.
+		if !r.isInOwnCell(m) {
+			return attemptResult{uncertain: true, err: errOldEpoch}
 		}
 		e = cell.Established{ID: o.Session, Epoch: m.attached.Epoch, Sent: sent, Revision: o.Revision}
-		return verdict{done: true}
+		return attemptResult{done: true}
 	})
 	return e, err
 }
 
 func (r *Cell) Query(ctx context.Context, q wire.Query) (a wire.Answer, err error) {
-	if s := q.Sequencer; s != (fence.Sequencer{}) && (s.Mode != fence.Exclusive && s.Mode != fence.Shared || len(s.Path) > rule.PathMax || len(s.Cell) > rule.NameMax) {
-		q.Sequencer = fence.Sequencer{Mode: fence.Exclusive} // there is no such lock; and nothing holds this one either
+	s := q.Sequencer
+	badMode := s.Mode != fence.Exclusive && s.Mode != fence.Shared
+	if s != (fence.Sequencer{}) && (badMode || len(s.Path) > rule.PathMax || len(s.Cell) > rule.NameMax) {
+		// No lock has such a sequencer. Send a well-formed one that no lock has either.
+		q.Sequencer = fence.Sequencer{Mode: fence.Exclusive}
 	}
 	if q.Kind == wire.QueryList {
 		return r.list(ctx, q)
 	}
 	payload := wire.AppendQuery(nil, &q)
-	err = r.try(ctx, nil, r.opts.MaxRetries, func(m *memberConn, _ bool) verdict {
-		a, err = ask(ctx, m, wire.KindQuery, payload, wire.CallTime, wire.ParseAnswer)
+	err = r.retry(ctx, nil, r.opts.MaxRetries, func(m *memberConn, _ bool) attemptResult {
+		a, err = callAndDecode(ctx, m, wire.KindQuery, payload, wire.CallTime, wire.ParseAnswer)
 		a.Epoch = m.attached.Epoch
-		return readVerdict(err).patientIf(q.Kind == wire.QueryGrant)
+		return classifyRead(err).retryOverloadIf(q.Kind == wire.QueryGrant)
 	})
 	return a, err
 }
@@ -412,20 +482,24 @@ func (r *Cell) Query(ctx context.Context, q wire.Query) (a wire.Answer, err erro
 func (r *Cell) Peek(ctx context.Context, q wire.Query, seen uint64) (a wire.Answer, age time.Duration, err error) {
 	payload := wire.AppendPeek(nil, &wire.Peek{Seen: seen, Query: q})
 	asked := make(map[*memberConn]bool)
-	err = r.try(ctx, nil, r.opts.MaxRetries, func(m *memberConn, _ bool) verdict {
+	err = r.retry(ctx, nil, r.opts.MaxRetries, func(m *memberConn, _ bool) attemptResult {
 		sent := r.clock.Boot()
-		p, err := ask(ctx, m, wire.KindPeek, payload, wire.CallTime, wire.ParsePeeked)
+		p, err := callAndDecode(ctx, m, wire.KindPeek, payload, wire.CallTime, wire.ParsePeeked)
 		if err != nil {
-			v := readVerdict(err).patientIf(q.Kind == wire.QueryLeader) // ObserveLeader asks this for as long as it runs
-			// A member that has not caught up since its start says so, and so does this call if no other is better.
+			// ObserveLeader repeats QueryLeader for as long as it runs, so overload must not end
+			// it.
+			v := classifyRead(err).retryOverloadIf(q.Kind == wire.QueryLeader)
+			// A member that has not caught up since its start answers ErrNoLeader. The call returns
+			// that error when the same member gives it a second time.
 			v.done = v.done || errors.Is(err, fault.ErrNoLeader) && !errors.Is(err, context.DeadlineExceeded) && asked[m]
 			asked[m] = true
 			return v
 		}
-		// The member took its age after this was sent, so it is older now by no more than has passed since.
+		// The member measured the age after this call was sent, so adding the time since then gives
+		// an upper bound.
 		a, age = p.Answer, p.Age+r.clock.Boot()-sent
 		a.Epoch = m.attached.Epoch
-		return verdict{done: true}
+		return attemptResult{done: true}
 	})
 	return a, age, err
 }
@@ -453,37 +527,39 @@ func (r *Cell) LostCause() error {
 }
 
 func (r *Cell) Explain(err error) error {
-	return r.explain(err, func(*memberConn) bool { return false })
+	return r.addWaitReason(err, func(*memberConn) bool { return false })
 }
 
-// ExplainSince adds nothing if there was a majority meanwhile: then the call waited for something else, such as the cache of another
-// client.
+// ExplainSince adds nothing to err if the cell had a majority after began. The call then waited for
+// something else, such as the cache of another client.
 func (r *Cell) ExplainSince(began time.Time, err error) error {
-	return r.explain(err, func(home *memberConn) bool {
-		return r.mu.quorate.Sub(began) >= home.unheard() || time.Since(began) < max(r.mu.took, home.attached.Heartbeat/4)
+	return r.addWaitReason(err, func(home *memberConn) bool {
+		return r.mu.quorumSeenAt.Sub(began) >= home.maxStaleContact() ||
+			time.Since(began) < max(r.mu.quorumRoundTrip, home.attached.Heartbeat/4)
 	})
 }
 
-// explain asks well whether there is a majority, as far as the call can know, if nothing else speaks against it. That is called with
-// mu held.
-func (r *Cell) explain(err error, well func(home *memberConn) bool) error {
+// addWaitReason wraps err with what the call was waiting for: a member, the line, a leader or a
+// majority. If the first three are fine, hadQuorum decides whether the cell had a majority. It is
+// called with r.mu held.
+func (r *Cell) addWaitReason(err error, hadQuorum func(home *memberConn) bool) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch home := r.mu.home; {
 	case home == nil:
-		return fmt.Errorf("%w: %w: %w", fault.ErrNoLeader, r.absence(), err)
-	case home.stream.Carries():
+		return fmt.Errorf("%w: %w: %w", fault.ErrNoLeader, r.noMemberError(), err)
+	case home.stream.IsReceivingLarge():
 		return fmt.Errorf("the line to %s is busy with a long answer: %w", home.addr, err)
 	case !r.mu.inContact:
 		return fmt.Errorf("%w: %w", fault.ErrNoLeader, err)
-	case well(home):
+	case hadQuorum(home):
 		return err
 	}
 	return fmt.Errorf("%w: %w", fault.ErrNoQuorum, err)
 }
 
-// Close ends the Client: its sessions first, for at most 2 s, so that others need not wait for their leases; then calls,
-// then streams, and all goroutines are waited for.
+// Close ends the Client. First it ends the sessions, for at most 2 s, so that others need not wait
+// for their leases. Then it ends the calls and the streams, and waits for all goroutines.
 func (r *Cell) Close() error {
 	r.mu.Lock()
 	first := !r.mu.closing
@@ -496,7 +572,7 @@ func (r *Cell) Close() error {
 	defer close(r.done)
 	owner := r.owner.Load()
 	mortal, ok := r.opts.Network.(hook.Mortal)
-	died := ok && mortal.Death() != hook.Alive // in a test
+	died := ok && mortal.Death() != hook.Alive // a test has simulated the death of the process
 	if owner != nil && !died {
 		(*owner).EndSessions()
 	}

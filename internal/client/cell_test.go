@@ -13,8 +13,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// What a call returns, by what became of its attempts. A refusal is final only if no attempt before it can have taken
-// effect; from then on only the state machine's answer is.
+// What a call returns, by what became of its attempts. A refusal is final only if no attempt before
+// it can have taken effect; from then on only the state machine's answer is.
 func TestPropose(t *testing.T) {
 	// An attempt is answered with an outcome, with an error, or by the end of the stream.
 	unknown, refused := wire.AppendOutcome(nil, wire.Unknown, nil), wire.AppendOutcome(nil, wire.Refused, nil)
@@ -79,8 +79,8 @@ func TestPropose(t *testing.T) {
 	}
 }
 
-// A client goes back to a member where a call of it still runs, and that has no place for it: the call goes on there, and
-// the client stays elsewhere.
+// A client goes back to a member where a call of it still runs, and that has no place for it: the
+// call goes on there, and the client stays elsewhere.
 func TestRefusedHome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
@@ -136,8 +136,8 @@ func TestRefusedHome(t *testing.T) {
 	})
 }
 
-// A member that is silent is given up, and what it was asked is asked elsewhere. Before that the next home is told of the
-// sessions, and then whoever waits looks after what he may have missed.
+// A member that is silent is given up, and what it was asked is asked elsewhere. Before that the
+// next home is told of the sessions, and then whoever waits looks after what he may have missed.
 func TestSilentHome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()

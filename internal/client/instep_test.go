@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// KeepAlives that clients send at moments of their own reach a member at few, soon after. Who acknowledges a holding or is
-// short of time does not wait.
+// KeepAlives that clients send at moments of their own reach a member at few, soon after. Who
+// acknowledges a holding or is short of time does not wait.
 func TestKeepAlivesFallTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
@@ -26,9 +26,9 @@ func TestKeepAlivesFallTogether(t *testing.T) {
 			moments[time.Now().Truncate(time.Millisecond)]++
 			return nil, nil
 		})
-		renew := func(k wire.KeepAlive, patience time.Duration) (waited time.Duration) {
+		renew := func(k wire.KeepAlive, timeout time.Duration) (waited time.Duration) {
 			start := time.Now()
-			if _, err := r.Renew(within(t, patience), &k); err != nil {
+			if _, err := r.Renew(within(t, timeout), &k); err != nil {
 				t.Error(err)
 			}
 			return time.Since(start)

@@ -88,7 +88,7 @@ func (m *lifelineMembers) namedBy(ctx context.Context, c *memberConn) []wire.Mem
 		return named
 	}
 	call := wire.KindManage.AppendMemberCall(nil, &wire.MemberCall{Op: wire.MemberList})
-	answer, _ := ask(ctx, c, wire.KindManage, call, wire.CallTime, wire.KindManage.ParseMemberAnswer)
+	answer, _ := callAndDecode(ctx, c, wire.KindManage, call, wire.CallTime, wire.KindManage.ParseMemberAnswer)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.named = answer.Servers

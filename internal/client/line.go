@@ -10,24 +10,25 @@ import (
 	"github.com/chubbygo/chubby/internal/state/level"
 )
 
-// memberLine is the stream to the member that leads the cell, for a Client that caches. If no address leads there, as behind a load
-// balancer, it is that to a member which passes on what is asked.
-type memberLine struct{ conn *memberConn }
+// leaderLine is the stream to the cell leader, for a Client that caches. If no address leads to the
+// leader, as behind a load balancer, it is the stream to a member that forwards the calls.
+type leaderLine struct{ conn *memberConn }
 
-const linePause = 100 * time.Millisecond // before members are asked again who leads
+// leaderSearchInterval is the pause before the members are asked again which of them leads.
+const leaderSearchInterval = 100 * time.Millisecond
 
-// pollPatience is how long a poll may be without an answer before its member must be gone.
-const pollPatience = wire.PollTime + wire.CallTime
+// pollTimeout is how long a cache's poll may go unanswered before its member counts as gone.
+const pollTimeout = wire.PollTime + wire.CallTime
 
-func (l memberLine) Call(ctx context.Context, k wire.Kind, payload []byte) ([]byte, error) {
-	patience := wire.CallTime
+func (l leaderLine) Call(ctx context.Context, k wire.Kind, payload []byte) ([]byte, error) {
+	timeout := wire.CallTime
 	if k == wire.KindCachePoll {
-		patience = pollPatience
+		timeout = pollTimeout
 	}
-	return l.conn.call(ctx, k, payload, patience)
+	return l.conn.call(ctx, k, payload, timeout)
 }
 
-// Line looks for the member that says of itself that it leads.
+// Line waits until it has found the cell leader, or a member that forwards to it.
 func (r *Cell) Line(ctx context.Context) (cell.Line, error) {
 	ctx, cancel := context.WithTimeout(ctx, cache.ClientLease)
 	defer cancel()
@@ -35,17 +36,18 @@ func (r *Cell) Line(ctx context.Context) (cell.Line, error) {
 		r.mu.Lock()
 		changed, conns := r.mu.changed, r.members()
 		r.mu.Unlock()
-		if c := r.leader(ctx, conns); c != nil {
-			return memberLine{c}, nil
+		if c := r.findLeader(ctx, conns); c != nil {
+			return leaderLine{c}, nil
 		}
-		if !sleep(ctx, linePause, changed) {
+		if !sleep(ctx, leaderSearchInterval, changed) {
 			return nil, ctx.Err()
 		}
 	}
 }
 
-// leader asks all of conns who leads, and returns the one that names itself, or else one that knows a leader which is none of them.
-func (r *Cell) leader(ctx context.Context, conns []*memberConn) *memberConn {
+// findLeader asks all of conns which member leads, and returns the one that names itself. Otherwise
+// it returns a member that knows a leader outside conns, or nil.
+func (r *Cell) findLeader(ctx context.Context, conns []*memberConn) *memberConn {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type outcome struct {
@@ -59,7 +61,8 @@ func (r *Cell) leader(ctx context.Context, conns []*memberConn) *memberConn {
 	}
 	for _, c := range conns {
 		if !r.TryGo(func() {
-			t, _ := ask(ctx, c, wire.KindContact, nil, contactTime, wire.ParseContact) // an error counts as no contact
+			// An error counts as no contact.
+			t, _ := callAndDecode(ctx, c, wire.KindContact, nil, contactTimeout, wire.ParseContact)
 			found <- outcome{c, t}
 		}) {
 			return nil

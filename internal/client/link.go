@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -20,75 +19,84 @@ import (
 
 // memberLink keeps a dialled Client's stream to one address.
 type memberLink struct {
-	cell    *Cell
-	addr    string
-	named   bool          // by a member of the cell, not by who dialled
-	doubted chan struct{} // cap 1: the stream gave no answer, or somebody would have to wait behind something long
-	ctx     context.Context
-	cancel  context.CancelFunc
+	cell       *Cell
+	addr       string
+	discovered bool // a member named the address; the user did not configure it
+	// checkStream asks monitorConn to check the stream: it gave no answer, or a KeepAlive would
+	// wait behind a large frame. Its capacity is 1.
+	checkStream chan struct{}
+	ctx         context.Context
+	cancel      context.CancelFunc
 
 	// Guarded by Cell.mu.
-	conn  *memberConn  // nil: none
-	side  *memberConn  // for KeepAlives alone, beside conn; nil: none
-	err   error        // why the last attempt failed, or why the stream broke
-	fails int          // attempts that failed since the last stream
-	later bool         // it is not the time to dial it; see queue
-	past  bool         // the cell has no member here any more, and nobody answered when it said so
-	of    cellIdentity // the cell whose majority calls this the address of a member, when nobody answered here
-	met   cellIdentity // another cell that was found here, and logged
+	conn          *memberConn // the open stream to the address, or nil
+	keepAliveConn *memberConn // a second stream that carries only KeepAlives, or nil
+	err           error       // why the last attempt to connect failed, or why the stream broke
+	dialFailures  int         // failed attempts to connect since the last stream
+	dialPostponed bool        // dialling the address is postponed; see awaitDialTurn
+	retired       bool        // the address does not answer, and the cell lists no member at it
+	// listedBy is the cell that lists a member at this address, set only if the address did not
+	// answer then.
+	listedBy          cellIdentity
+	loggedForeignCell cellIdentity // the foreign cell that was last found at this address and logged
 }
 
-// memberConn is one stream to a member that has told who it is.
+// memberConn is one stream to a member that has identified itself and its cell.
 type memberConn struct {
-	link     *memberLink
-	addr     string
-	stream   *transport.Stream
-	since    time.Time // when it was connected
-	attached wire.Attached
-	cell     cellIdentity
-	calls    chan struct{} // a place for each call that runs
-	urgent   chan struct{} // the same for what must not wait behind those
-	look     func()        // has the home looked at, because a call may end without an answer
+	link        *memberLink
+	addr        string
+	stream      *transport.Stream
+	connectedAt time.Time // when the stream was opened
+	attached    wire.Attached
+	cell        cellIdentity
+	callSlots   chan struct{} // semaphore for ordinary calls
+	urgentSlots chan struct{} // semaphore for urgent calls, which must not wait behind the others
+	onSlowCall  func()        // asks for a check of the home, because a call may time out
 
-	partChildren, partBytes atomic.Uint32 // how large a part the line carries in partTime; 0 = not known
+	// These are the part sizes that the line carried in targetPartTime, or 0 if not known yet.
+	childrenPerPart, bytesPerPart atomic.Uint32
 
-	// Guarded by Cell.mu. A member may be home again and again on one stream, each time under a context of its own.
-	asHome    context.Context // ends when it is home no longer, and with the stream; nil = it never was
-	leave     context.CancelFunc
-	unrenewed int // KeepAlives in a row that it failed to bring to the cell leader
+	// Cell.mu guards the fields below. A member may become the home several times on one stream,
+	// each time with a new context. homeCtx ends when the member stops being the home or the stream
+	// fails. It is nil if the member never was the home.
+	homeCtx          context.Context
+	cancelHome       context.CancelFunc
+	failedKeepAlives int // KeepAlives in a row that failed on this stream
 }
 
-// run connects, waits for the stream to break, and connects again, until the Client is closed or the cell has no member there.
+// run connects, waits for the stream to break, and connects again. It returns when the Client is
+// closed or the address is removed.
 func (l *memberLink) run() {
 	r := l.cell
-	pause := pace.Pause{Min: dialPauseMin, Max: dialPauseMax}
+	pause := pace.Pause{Min: minDialBackoff, Max: maxDialBackoff}
 	for {
-		turns, done := l.queue()
+		race, done := l.awaitDialTurn()
 		began := time.Now()
-		c, err := l.connect(turns)
+		c, err := l.connect(race)
 		done()
 		for next := c; next != nil; {
 			if c != next {
-				r.parted(l, c, err)
+				r.recordDisconnect(l, c, err)
 				c = next
 			}
-			r.joined(l, c)
-			next = l.attend(c)
-			c.stream.Fail(errReplaced) // if it still stands
+			r.recordConnect(l, c)
+			next = l.monitorConn(c)
+			c.stream.Fail(errReplaced) // no effect if the stream has failed already
 			c.stream.Wait()
 			err = c.stream.Reason()
 		}
-		r.parted(l, c, err)
+		r.recordDisconnect(l, c, err)
 		if l.ctx.Err() != nil {
 			return
 		}
-		// Whoever accepts and closes at once must not be dialled in a circle.
-		if c != nil && time.Since(began) > dialPauseMax {
+		// Reset the backoff only after a stream that lasted, or a member that accepts and closes at
+		// once would be dialled in a tight loop.
+		if c != nil && time.Since(began) > maxDialBackoff {
 			pause.Reset()
 		}
-		again := pause.Next()
-		r.opts.Logger.Debug("not connected to a member", "addr", l.addr, "err", err, "retry", again)
-		if !sleep(l.ctx, again, nil) {
+		backoff := pause.Next()
+		r.opts.Logger.Debug("not connected to a member", "addr", l.addr, "err", err, "retry", backoff)
+		if !sleep(l.ctx, backoff, nil) {
 			return
 		}
 	}
@@ -105,14 +113,15 @@ func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 	return true
 }
 
-// connect opens the stream and asks the member what the Client must know. See DialClient for turns.
-func (l *memberLink) connect(turns *transport.Turns) (*memberConn, error) {
+// connect opens a stream to the address, and asks the member for its limits and its cell. See
+// DialClient for race.
+func (l *memberLink) connect(race *transport.Turns) (*memberConn, error) {
 	r := l.cell
-	s, err := r.transport.DialClient(l.ctx, l.addr, turns, r.pushed)
+	s, err := r.transport.DialClient(l.ctx, l.addr, race, r.handlePush)
 	if err != nil {
-		return nil, impostor(err)
+		return nil, explainTLSError(err)
 	}
-	ctx, cancel := context.WithTimeout(l.ctx, attachTime)
+	ctx, cancel := context.WithTimeout(l.ctx, attachTimeout)
 	defer cancel()
 	b, err := s.Call(ctx, wire.KindAttach, []byte(r.opts.Cell))
 	var a wire.Attached
@@ -121,34 +130,47 @@ func (l *memberLink) connect(turns *transport.Turns) (*memberConn, error) {
 	}
 	cell := cellIdentity{epoch: a.Epoch}
 	if err == nil {
-		cell.id, err = askCell(ctx, s)
+		cell.id, err = fetchCellID(ctx, s)
 	}
 	if err != nil {
 		s.Fail(err)
 		s.Wait()
 		return nil, err
 	}
-	return &memberConn{link: l, addr: l.addr, since: time.Now(), stream: s, attached: a, cell: cell, calls: make(chan struct{}, callsMax), urgent: make(chan struct{}, callsMax), look: r.glance}, nil
+	return &memberConn{
+		link:        l,
+		addr:        l.addr,
+		connectedAt: time.Now(),
+		stream:      s,
+		attached:    a,
+		cell:        cell,
+		callSlots:   make(chan struct{}, maxCallsPerStream),
+		urgentSlots: make(chan struct{}, maxCallsPerStream),
+		onSlowCall:  r.requestHomeCheckThrottled,
+	}, nil
 }
 
-// unheard is how long a member may say that it is in contact after the cell has lost its majority: the leader needs up to one
-// HeartbeatTimeout to notice, and then its followers up to two.
-func (c *memberConn) unheard() time.Duration { return 3 * c.attached.Heartbeat }
+// maxStaleContact is how long a member may still report contact after the cell has lost its
+// majority. The leader needs up to one HeartbeatTimeout to notice the loss, and then its followers
+// need up to two.
+func (c *memberConn) maxStaleContact() time.Duration { return 3 * c.attached.Heartbeat }
 
-// doubtful is how long a call waits before it has the home looked at, so that it can tell whether there was a majority when it ends
-// with its ctx. A member that has no answer says so itself after AnswerTime. It reports false where there is no time for that.
-func (c *memberConn) doubtful(ctx context.Context) (time.Duration, bool) {
+// homeCheckDelay returns how long a call waits before it asks for a check of the home. The check
+// lets the call say whether the cell had a majority if ctx ends. It reports false if ctx leaves no
+// time for a check, or if the member will first report by itself, after AnswerTime.
+func (c *memberConn) homeCheckDelay(ctx context.Context) (time.Duration, bool) {
 	end, ok := ctx.Deadline()
 	if !ok {
 		return 0, false
 	}
 	left := time.Until(end)
-	d := max(left/2, c.unheard()+glanceEvery)
+	d := max(left/2, c.maxStaleContact()+minHomeCheckInterval)
 	return d, d < min(left*7/8, wire.AnswerTime)
 }
 
-// askCell asks a member for the id of its cell, which members of the first release do not tell.
-func askCell(ctx context.Context, s *transport.Stream) (id wire.CellID, err error) {
+// fetchCellID asks a member for the id of its cell. It returns zero for members of the first
+// release, which do not tell it.
+func fetchCellID(ctx context.Context, s *transport.Stream) (id wire.CellID, err error) {
 	b, err := s.Call(ctx, wire.KindCell, nil)
 	switch {
 	case errors.Is(err, transport.ErrNoHandler):
@@ -159,8 +181,9 @@ func askCell(ctx context.Context, s *transport.Stream) (id wire.CellID, err erro
 	return id, err
 }
 
-// impostor makes ErrPermission of what TLS says when one side does not belong to the cell of the other.
-func impostor(err error) error {
+// explainTLSError wraps a TLS error in ErrPermission if it shows that the two sides do not trust
+// each other.
+func explainTLSError(err error) error {
 	var authority x509.UnknownAuthorityError
 	var invalid x509.CertificateInvalidError
 	var alert *net.OpError
@@ -169,45 +192,50 @@ func impostor(err error) error {
 	case errors.Is(err, transport.ErrCertified):
 		return fmt.Errorf("%w: %w", fault.ErrPermission, err)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return fmt.Errorf("%w: certificate expired, or of a clock that is wrong: that of the node there: %w", fault.ErrPermission, err)
+		return fmt.Errorf("%w: certificate expired, or of a clock that is wrong: that of the node there: %w",
+			fault.ErrPermission, err)
 	case refused && strings.Contains(alert.Err.Error(), "expired certificate"):
-		return fmt.Errorf("%w: certificate expired, or of a clock that is wrong: that of this side: %w", fault.ErrPermission, err)
+		return fmt.Errorf("%w: certificate expired, or of a clock that is wrong: that of this side: %w",
+			fault.ErrPermission, err)
 	case refused, errors.As(err, &authority), errors.As(err, &invalid):
-		return fmt.Errorf("%w: other secret: the two sides do not trust each other; is Secret the same, or the authority of TLS? %w", fault.ErrPermission, err)
+		return fmt.Errorf("%w: other secret: the two sides do not trust each other; "+
+			"is Secret the same, or the authority of TLS? %w", fault.ErrPermission, err)
 	}
 	return err
 }
 
-// call sends a request and waits for the answer, until ctx ends, or until the member was silent for so long that it must be
-// gone: then its stream is closed, so that another becomes home.
-func (c *memberConn) call(ctx context.Context, k wire.Kind, payload []byte, patience time.Duration) ([]byte, error) {
-	places := c.calls
+// call sends a request and waits for the answer until ctx ends or the member has been silent for
+// timeout. If the member was silent for CallTime or more, call closes its stream, so that another
+// member becomes the home.
+func (c *memberConn) call(ctx context.Context, k wire.Kind, payload []byte, timeout time.Duration) ([]byte, error) {
+	slots := c.callSlots
 	switch k {
 	case wire.KindUrgent, wire.KindRenew, wire.KindManage:
-		places = c.urgent
+		slots = c.urgentSlots
 	case wire.KindContact, wire.KindTrack, wire.KindNext, wire.KindCacheRenew, wire.KindCachePoll:
-		places = nil
+		slots = nil
 	}
-	if places != nil {
+	if slots != nil {
 		select {
-		case places <- struct{}{}:
-			defer func() { <-places }()
+		case slots <- struct{}{}:
+			defer func() { <-slots }()
 		case <-ctx.Done():
 			return nil, fmt.Errorf("%w: %w", transport.ErrNotSent, ctx.Err())
 		case <-c.stream.Life().Done():
 			return nil, fmt.Errorf("%w: %w", transport.ErrNotSent, c.stream.Reason())
 		}
 	}
-	var look func()
-	var after time.Duration
-	if places != nil {
-		if d, ok := c.doubtful(ctx); ok {
-			look, after = c.look, d
+	var onSlow func()
+	var slowAfter time.Duration
+	if slots != nil {
+		if d, ok := c.homeCheckDelay(ctx); ok {
+			onSlow, slowAfter = c.onSlowCall, d
 		}
 	}
-	b, err := c.stream.CallWithin(ctx, patience, after, look, k, payload)
+	b, err := c.stream.CallWithin(ctx, timeout, slowAfter, onSlow, k, payload)
 	if errors.Is(err, transport.ErrSilent) {
-		if patience >= wire.CallTime { // and not just slow to say whether it is in contact
+		// The short timeout of a contact check does not show that the member is gone.
+		if timeout >= wire.CallTime {
 			c.stream.Fail(err)
 		}
 		err = fmt.Errorf("%s: %w", c.addr, err)
@@ -215,252 +243,74 @@ func (c *memberConn) call(ctx context.Context, k wire.Kind, payload []byte, pati
 	return b, err
 }
 
-// ask sends one call to m and decodes the answer. If the answer cannot be decoded, the stream is closed.
-func ask[T any](ctx context.Context, m *memberConn, k wire.Kind, payload []byte, patience time.Duration, parse func([]byte) (T, error)) (v T, err error) {
-	b, err := m.call(ctx, k, payload, patience)
+// callAndDecode sends one call to m and decodes the answer. If the answer cannot be decoded, it
+// closes the stream.
+func callAndDecode[T any](
+	ctx context.Context, m *memberConn, k wire.Kind, payload []byte, timeout time.Duration,
+	parse func([]byte) (T, error),
+) (v T, err error) {
+	b, err := m.call(ctx, k, payload, timeout)
 	if err != nil {
 		return v, err
 	}
-	if v, err = parse(b); err != nil {
+	v, err = parse(b)
+	if err != nil {
 		m.stream.Fail(err)
 	}
 	return v, err
 }
 
-// joined takes a stream that was opened.
-func (r *Cell) joined(l *memberLink, c *memberConn) {
+// recordConnect records that a link has a new stream.
+func (r *Cell) recordConnect(l *memberLink, c *memberConn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	l.conn, l.err, l.fails = c, nil, 0
+	l.conn, l.err, l.dialFailures = c, nil, 0
 	if r.mu.home == nil {
-		r.mu.apart = time.Now()
+		r.mu.homeChangedAt = time.Now()
 	}
-	if r.mu.home == nil || !r.mu.inContact || !r.ours(c) {
-		life.Wake(r.look)
+	if r.mu.home == nil || !r.mu.inContact || !r.isInOwnCellLocked(c) {
+		life.Wake(r.checkHome)
 	}
-	r.gather()
-	r.change()
+	r.notifyNewConn()
+	r.notifyChange()
 }
 
-// parted notes that there is no stream, c being the one that broke, if there was one.
-func (r *Cell) parted(l *memberLink, c *memberConn, err error) {
+// recordDisconnect records that a link has no stream. c is the stream that broke, or nil after a
+// failed dial.
+func (r *Cell) recordDisconnect(l *memberLink, c *memberConn, err error) {
 	r.mu.Lock()
-	side := l.side
-	l.conn, l.side, l.err = nil, nil, err
-	l.fails++
+	keepAliveConn := l.keepAliveConn
+	l.conn, l.keepAliveConn, l.err = nil, nil, err
+	l.dialFailures++
 	if c != nil && r.mu.home == c {
-		r.vacate()
-		life.Wake(r.look)
+		r.clearHome()
+		life.Wake(r.checkHome)
 	}
-	home, learns := r.mu.home, l.learns()
-	r.change()
+	home, discover := r.mu.home, l.shouldDiscover()
+	r.notifyChange()
 	r.mu.Unlock()
-	if home != nil && learns {
-		r.inquire(home)
+	if home != nil && discover {
+		r.startDiscovery(home)
 	}
-	if side != nil {
-		side.stream.Fail(errNotNeeded)
-	}
-}
-
-// vacate leaves the Client without a home. Called with mu held.
-func (r *Cell) vacate() {
-	if r.mu.home != nil {
-		r.mu.home.leave()
-		r.mu.home, r.mu.silent = nil, false
+	if keepAliveConn != nil {
+		keepAliveConn.stream.Fail(errKeepAliveConnUnneeded)
 	}
 }
 
-// asHome gives the context of a member as the home that it is, or was last.
-func (r *Cell) asHome(c *memberConn) context.Context {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return c.asHome
-}
-
-// change is called with mu held.
-func (r *Cell) change() {
-	close(r.mu.changed)
-	r.mu.changed = make(chan struct{})
-}
-
-// home gives the member to which calls go, nil if there is none, and what is closed when that may have changed.
-func (r *Cell) home() (*memberConn, <-chan struct{}) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if c := r.mu.home; c != nil && c.stream.Life().Err() == nil {
-		return c, r.mu.changed
-	}
-	return nil, r.mu.changed
-}
-
-// doubt has the home looked at: it gave no answer. One that is known not to be in contact is looked at anyway, from time to
-// time: thousands of clients whose every attempt made them ask all members would keep a busy cell from its election.
-func (r *Cell) doubt() {
-	r.mu.Lock()
-	inContact := r.mu.inContact
-	r.mu.Unlock()
-	if inContact {
-		life.Wake(r.look)
-	}
-}
-
-// glance is doubt for calls that may yet be answered, however many those are.
-func (r *Cell) glance() {
-	r.mu.Lock()
-	lately := time.Since(r.mu.quorate) < glanceEvery
-	r.mu.Unlock()
-	if !lately {
-		r.doubt()
-	}
-}
-
-// steer chooses the home: it keeps one that is in contact with a cell leader, and else takes the first of the others that
-// says so, which is the nearest. Where none is in contact, calls wait at one that can be reached.
-func (r *Cell) steer() {
-	pause := pace.Pause{Min: steerPauseMin, Max: steerPauseMax}
-	for {
-		var again <-chan time.Time
-		if r.choose() {
-			pause.Reset()
-		} else {
-			again = time.After(pause.Next())
-		}
-		select {
-		case <-r.look:
-		case <-again:
-		case <-r.ctx.Done():
-			return
-		}
-	}
-}
-
-// choose looks once. It reports whether the home is in contact, or nobody can be asked.
-func (r *Cell) choose() bool {
-	r.follow()
-	r.mu.Lock()
-	home := r.mu.home
-	others := slices.DeleteFunc(r.members(), func(c *memberConn) bool { return c == home })
-	r.mu.Unlock()
-	if home != nil {
-		inContact, answered := r.inContact(r.ctx, home)
-		r.mu.Lock()
-		if r.mu.home == home {
-			if silent := !inContact && !answered; r.mu.inContact != inContact || r.mu.silent != silent {
-				r.mu.inContact, r.mu.silent, r.mu.apart = inContact, silent, time.Now()
-				r.change() // addresses that were left for later may be needed now
-			}
-		}
-		if inContact {
-			home.unrenewed = 0
-		}
-		r.mu.Unlock()
-		if inContact {
-			return true
-		}
-		if r.alone() {
-			life.Wake(home.link.doubted)
-		}
-	}
-	if len(others) == 0 {
-		return home == nil
-	}
-	type outcome struct {
-		c                   *memberConn
-		inContact, answered bool
-	}
-	ctx, cancel := context.WithCancel(r.ctx)
-	defer cancel()
-	outcomes := make(chan outcome, len(others))
-	for _, c := range others {
-		if !r.TryGo(func() {
-			inContact, answered := r.inContact(ctx, c)
-			outcomes <- outcome{c, inContact, answered}
-		}) {
-			return false
-		}
-	}
-	var apart []*memberConn
-	for range others {
-		o := <-outcomes
-		if o.inContact && r.adopt(o.c, true) {
-			return true
-		}
-		if o.answered {
-			apart = append(apart, o.c)
-		}
-	}
-	if c, _ := r.home(); c == nil { // wait at one that can be reached
-		for _, c := range append(apart, home) {
-			if c != nil && r.adopt(c, false) {
-				break
-			}
-		}
-	}
-	return false
-}
-
-// inContact asks a member whether it is in contact with a cell leader, and tells whether it answered.
-func (r *Cell) inContact(ctx context.Context, c *memberConn) (inContact, answered bool) {
-	asked := time.Now()
-	t, err := ask(ctx, c, wire.KindContact, nil, contactTime, wire.ParseContact)
-	if err != nil {
-		if answered = answerIn(err) != nil; !answered && ctx.Err() == nil {
-			life.Wake(c.link.doubted)
-		}
-		return false, answered
-	}
-	if !t.InContact {
-		return false, true
-	}
-	r.mu.Lock()
-	r.mu.quorate = asked
-	r.mu.took = 3 * time.Since(asked) // to the member, to the leader, to a majority
-	r.mu.Unlock()
-	return true, true
-}
-
-// adopt makes c the home, and reports whether it is. Before calls go there it is told of the sessions, so that no grant is
-// missed from then on; then whoever waits looks after what was missed until then. From before the sessions are counted
-// there is no home, so that nobody begins to wait elsewhere under one that c does not hear of.
-//
-// A member that refuses is busy, and left alone for a while. Its stream stays: calls from an earlier time may run there.
-func (r *Cell) adopt(c *memberConn, inContact bool) bool {
-	owner := *r.owner.Load()
-	r.mu.Lock()
-	r.vacate()
-	r.mu.Unlock()
-	for _, part := range wire.SplitKeepAlive(wire.KeepAlive{Sessions: owner.Sessions()}) {
-		if _, err := c.call(r.ctx, wire.KindTrack, wire.AppendKeepAlive(nil, &part), wire.CallTime); err != nil {
-			r.opts.Logger.Debug("a member does not take this client", "addr", c.addr, "err", err)
-			return false
-		}
-	}
-	r.mu.Lock()
-	live := r.ours(c) && c.stream.Life().Err() == nil
-	if live {
-		r.mu.home, r.mu.inContact, r.mu.silent, r.mu.apart = c, inContact, false, time.Now()
-		c.asHome, c.leave = context.WithCancel(c.stream.Life())
-		r.gather()
-	}
-	r.change()
-	r.mu.Unlock()
-	owner.Review()
-	return live
-}
-
-// beginAnew ends the sessions of earlier epochs: the cell was restored or recovered, and knows nothing of them.
-func (r *Cell) beginAnew(epoch uint64) {
+// endOldEpochSessions ends the sessions of earlier epochs. The cell was restored or recovered, and
+// does not know them.
+func (r *Cell) endOldEpochSessions(epoch uint64) {
 	if owner := r.owner.Load(); owner != nil {
 		(*owner).NewEpoch(epoch)
 	}
 }
 
-// pushed takes what a member tells of its own accord. It runs on the reader of the stream.
-func (r *Cell) pushed(kind byte, payload []byte) {
+// handlePush passes a message that a member has pushed to the Client. It runs on the stream's
+// reader.
+func (r *Cell) handlePush(kind byte, payload []byte) {
 	owner := r.owner.Load()
 	if owner == nil {
-		return // nothing of ours can have happened
+		return // the Client has no sessions yet
 	}
 	switch kind {
 	case wire.PushOwner:

@@ -16,7 +16,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// A member of an older release gives a directory whole, which serves whoever wants it in parts as well.
+// A member of an older release gives a directory whole, which serves whoever wants it in parts as
+// well.
 func TestListOfOlderMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
@@ -50,7 +51,8 @@ func TestListOfOlderMember(t *testing.T) {
 	})
 }
 
-// What a member of an older release cannot read is not sent, and the caller learns why. What it can goes on as ever.
+// What a member of an older release cannot read is not sent, and the caller learns why. What it can
+// goes on as ever.
 func TestCallsForOlderMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
@@ -72,7 +74,8 @@ func TestCallsForOlderMember(t *testing.T) {
 	})
 }
 
-// A loop over a directory asks for smaller parts when the last one took long, so that other answers do not wait behind them.
+// A loop over a directory asks for smaller parts when the last one took long, so that other answers
+// do not wait behind them.
 func TestPartsFitTheLine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()

@@ -9,21 +9,21 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Locks asks how locks stand.
+// Locks asks a member for the state of locks.
 func (r *Cell) Locks(ctx context.Context, c *wire.LocksCall) (*wire.LocksAnswer, error) {
 	var a wire.LocksAnswer
 	payload := wire.AppendLocksCall(nil, c)
 	older := false
-	err := r.try(ctx, nil, r.opts.MaxRetries, func(home *memberConn, _ bool) verdict {
-		m := r.newer(home)
+	err := r.retry(ctx, nil, r.opts.MaxRetries, func(home *memberConn, _ bool) attemptResult {
+		m := r.connForOperatorCall(home)
 		var err error
-		a, err = ask(ctx, m, wire.KindLocks, payload, wire.CallTime, wire.ParseLocksAnswer)
+		a, err = callAndDecode(ctx, m, wire.KindLocks, payload, wire.CallTime, wire.ParseLocksAnswer)
 		a.Epoch = m.attached.Epoch
-		older = errors.Is(answerIn(err), transport.ErrNoHandler)
-		return m.newerVerdict(err)
+		older = errors.Is(remoteErrorOf(err), transport.ErrNoHandler)
+		return m.classifyNewKindRead(err)
 	})
 	if older && !c.Below {
-		return r.oldLock(ctx, c.Path)
+		return r.queryLockOfFirstRelease(ctx, c.Path)
 	}
 	if err != nil {
 		return nil, err
@@ -31,8 +31,9 @@ func (r *Cell) Locks(ctx context.Context, c *wire.LocksCall) (*wire.LocksAnswer,
 	return &a, nil
 }
 
-// oldLock asks members of the first release about one lock. They know neither for how long it has been held, nor who waits where.
-func (r *Cell) oldLock(ctx context.Context, path string) (*wire.LocksAnswer, error) {
+// queryLockOfFirstRelease asks a member of the first release about one lock. Such a member knows
+// neither how long the lock has been held, nor a waiter's place in the queue.
+func (r *Cell) queryLockOfFirstRelease(ctx context.Context, path string) (*wire.LocksAnswer, error) {
 	a, err := r.Query(ctx, wire.Query{Kind: wire.QueryLock, Path: path})
 	if err == nil {
 		err = rule.AnswerError(r.principal, &a)
@@ -40,7 +41,12 @@ func (r *Cell) oldLock(ctx context.Context, path string) (*wire.LocksAnswer, err
 	if err != nil {
 		return nil, err
 	}
-	l := wire.LockAt{Path: path, State: a.Lock, Ahead: a.Lock.Waiters, Held: make([]wire.HeldTime, len(a.Lock.Holders))}
+	l := wire.LockAt{
+		Path:  path,
+		State: a.Lock,
+		Ahead: a.Lock.Waiters,
+		Held:  make([]wire.HeldTime, len(a.Lock.Holders)),
+	}
 	for i := range l.Held {
 		l.Held[i].AtLeast = true
 	}

@@ -11,30 +11,33 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// longest is the patience for what takes its time at a member. A stream whose other side is gone breaks long before.
-const longest = 1 << 62
+// noTimeout is the timeout of calls that may take any time at the member. If the member is gone,
+// the stream breaks long before.
+const noTimeout = 1 << 62
 
-// Manage has the home do what looks after the cell.
+// Manage sends an operator's call to the home.
 func (r *Cell) Manage(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
 	var a wire.MemberAnswer
-	var said error // by the last member that had no answer yet
+	var memberErr error // the last attempt's error, if a member answered with it
 	payload := wire.KindManage.AppendMemberCall(nil, q)
-	asks := q.Op == wire.MemberList || q.Op == wire.MemberCheck
-	err := r.try(ctx, nil, r.opts.MaxRetries, func(home *memberConn, offered bool) verdict {
-		m := r.newer(home)
-		patience := wire.ManageTime(m.attached.Heartbeat) + wire.CallTime - wire.AnswerTime
+	readOnly := q.Op == wire.MemberList || q.Op == wire.MemberCheck
+	err := r.retry(ctx, nil, r.opts.MaxRetries, func(home *memberConn, uncertain bool) attemptResult {
+		m := r.connForOperatorCall(home)
+		timeout := wire.ManageTime(m.attached.Heartbeat) + wire.CallTime - wire.AnswerTime
 		if q.Op.Named() {
-			patience = longest
+			timeout = noTimeout
 		}
 		var err error
-		if a, err = ask(ctx, m, wire.KindManage, payload, patience, wire.KindManage.ParseMemberAnswer); err != nil {
-			said = answerIn(err)
-			return m.manageVerdict(err, asks, offered)
+		a, err = callAndDecode(ctx, m, wire.KindManage, payload, timeout, wire.KindManage.ParseMemberAnswer)
+		if err != nil {
+			memberErr = remoteErrorOf(err)
+			return m.classifyManageError(err, readOnly, uncertain)
 		}
-		return verdict{done: true}
+		return attemptResult{done: true}
 	})
-	if err != nil && said != nil && ctx.Err() != nil {
-		err = fmt.Errorf("%w: %w", err, said) // which tells what the call was waiting for
+	if err != nil && memberErr != nil && ctx.Err() != nil {
+		// The member's error tells what the call was waiting for.
+		err = fmt.Errorf("%w: %w", err, memberErr)
 	}
 	if err != nil {
 		return nil, err
@@ -42,59 +45,66 @@ func (r *Cell) Manage(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnsw
 	return &a, nil
 }
 
-// waits are in what a member answers when it has no answer of the cell yet, or is not the one to ask.
-var waits = [...]error{
-	context.DeadlineExceeded, context.Canceled, transport.ErrNotFounded, transport.ErrNotLeader, fault.ErrNoLeader, fault.ErrClosed,
+// retryableManageErrors are a member's answers when the cell has not answered it yet, or when
+// another member must be asked.
+var retryableManageErrors = [...]error{
+	context.DeadlineExceeded, context.Canceled, transport.ErrNotFounded, transport.ErrNotLeader,
+	fault.ErrNoLeader, fault.ErrClosed,
 }
 
-// manageVerdict judges an attempt of Manage that got an error. Unlike a command, what was asked for is named by its outcome, so a
-// member's own word is final unless it says that it waits.
-func (m *memberConn) manageVerdict(err error, asks, offered bool) verdict {
-	answer := answerIn(err)
+// classifyManageError returns the result of an attempt of Manage that got an error. Unlike a
+// command, an operator's call names the state that it wants, so repeating it is harmless. A
+// member's answer is therefore final, unless it says that the member is still waiting.
+func (m *memberConn) classifyManageError(err error, readOnly, wasUncertain bool) attemptResult {
+	answer := remoteErrorOf(err)
 	is := func(what error) bool { return errors.Is(answer, what) }
-	uncertain := is(fault.ErrUncertain) && !asks
+	uncertain := is(fault.ErrUncertain) && !readOnly
 	switch {
 	case errors.Is(err, transport.ErrNotSent):
-		return verdict{err: err}
+		return attemptResult{err: err}
 	case answer == nil:
-		return verdict{offered: !asks, err: err}
+		return attemptResult{uncertain: !readOnly, err: err}
 	case is(transport.ErrNoHandler):
-		return verdict{done: true, err: m.older()}
-	case slices.ContainsFunc(waits[:], is):
-		return verdict{offered: uncertain, err: err}
+		return attemptResult{done: true, err: m.olderReleaseError()}
+	case slices.ContainsFunc(retryableManageErrors[:], is):
+		return attemptResult{uncertain: uncertain, err: err}
 	case is(fault.ErrOverloaded):
-		return verdict{refused: true, err: err}
-	case offered && is(fault.ErrConflict): // the change that is under way may be the first copy of this one
-		return verdict{err: err}
+		return attemptResult{refused: true, err: err}
+	// The conflicting change may be an earlier attempt of this call.
+	case wasUncertain && is(fault.ErrConflict):
+		return attemptResult{err: err}
 	}
-	return verdict{done: true, err: err}
+	return attemptResult{done: true, err: err}
 }
 
-// newer gives the home, or another member if the home has a release that does not know what operators ask.
-func (r *Cell) newer(home *memberConn) *memberConn {
-	const least = 2 // feature level of the first release that knows it
-	if home.stream.Other().Level >= least {
+// connForOperatorCall returns the home, or another member if the home's release does not know
+// operators' calls.
+func (r *Cell) connForOperatorCall(home *memberConn) *memberConn {
+	const minLevel = 2 // feature level of the first release with operators' calls
+	if home.stream.Other().Level >= minLevel {
 		return home
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, m := range r.members() {
-		if m.stream.Other().Level >= least {
+		if m.stream.Other().Level >= minLevel {
 			return m
 		}
 	}
 	return home
 }
 
-// newerVerdict is readVerdict for a call that members of older releases do not know.
-func (m *memberConn) newerVerdict(err error) verdict {
-	if errors.Is(answerIn(err), transport.ErrNoHandler) {
-		return verdict{done: true, err: m.older()}
+// classifyNewKindRead is classifyRead for a kind of call that members of older releases do not
+// know.
+func (m *memberConn) classifyNewKindRead(err error) attemptResult {
+	if errors.Is(remoteErrorOf(err), transport.ErrNoHandler) {
+		return attemptResult{done: true, err: m.olderReleaseError()}
 	}
-	return readVerdict(err)
+	return classifyRead(err)
 }
 
-// older is the error for a member that does not know a call.
-func (m *memberConn) older() error {
-	return fmt.Errorf("%w: the member at %s has an older release, which does not know this call; ask another one, or upgrade it", fault.ErrConflict, m.addr)
+// olderReleaseError returns the error for a member that does not know a kind of call.
+func (m *memberConn) olderReleaseError() error {
+	return fmt.Errorf("%w: the member at %s has an older release, which does not know this call; "+
+		"ask another one, or upgrade it", fault.ErrConflict, m.addr)
 }

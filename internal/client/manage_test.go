@@ -126,7 +126,8 @@ func (f strangeNode) CallAddr(ctx context.Context, _ string, k wire.Kind, _ []by
 	return transport.PeerInfo{}, b, err
 }
 
-// A node of the first release does not know the question, and one that is starting does not know it yet.
+// A node of the first release does not know the question, and one that is starting does not know it
+// yet.
 func TestProbeOfOlderNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		older := strangeNode(func(_ context.Context, k wire.Kind) ([]byte, error) {
@@ -152,7 +153,8 @@ func TestProbeOfOlderNode(t *testing.T) {
 	})
 }
 
-// A backup takes a slow line many times longer than any time-out, and the client's lock does not suffer.
+// A backup takes a slow line many times longer than any time-out, and the client's lock does not
+// suffer.
 func TestBackupOverSlowLine(t *testing.T) {
 	slowCell(t, func(t *testing.T, n *chubby.Node, c *chubby.Client, slow func(int)) {
 		value := bytes.Repeat([]byte("x"), 256<<10)

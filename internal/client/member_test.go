@@ -22,8 +22,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// member is one as a dialled client sees it. It answers each kind of call as the test says, and else as one that is well
-// and leads a cell in which nothing happens.
+// member is one as a dialled client sees it. It answers each kind of call as the test says, and
+// else as one that is well and leads a cell in which nothing happens.
 type member struct {
 	*transport.Transport
 	name  string
@@ -212,7 +212,8 @@ func dial(t *testing.T, c client.Config) (*client.Cell, *owner) {
 	return r, o
 }
 
-// home has a client live at the first of its members, whatever is nearer, and then connects the others.
+// home has a client live at the first of its members, whatever is nearer, and then connects the
+// others.
 func home(t *testing.T, net *memnet.Net, members ...*member) (*client.Cell, *owner) {
 	t.Helper()
 	for _, m := range members[1:] {

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	probeTime  = 5 * time.Second // after which an address counts as silent
-	probePause = 50 * time.Millisecond
+	probeTimeout    = 5 * time.Second // an address that has not answered by then counts as silent
+	probeRetryDelay = 50 * time.Millisecond
 )
 
 // Asker asks a node that is known by its address alone; see transport.Transport.CallAddr.
@@ -29,7 +29,7 @@ type Asker interface {
 	CallAddr(ctx context.Context, addr string, k wire.Kind, payload []byte) (transport.PeerInfo, []byte, error)
 }
 
-// Probe asks at each address that is known for what the node there knows of itself.
+// Probe asks the node at each known address for its status.
 func (r *Cell) Probe(ctx context.Context) []cell.Told {
 	r.mu.Lock()
 	var addrs []string
@@ -40,48 +40,50 @@ func (r *Cell) Probe(ctx context.Context) []cell.Told {
 	return Probe(ctx, r.transport, addrs, nil)
 }
 
-// Probe asks the node at each of addrs for what it knows of itself: alone and at the same time, so that a silent one delays no
-// other. It gives the answers in the order of addrs, no later than ctx ends.
-// The question may be nil; a node of an older release ignores it.
+// Probe asks the node at each of addrs for its status. It asks all of them concurrently, so that a
+// silent node delays no other. It returns the answers in the order of addrs, no later than ctx
+// ends. The question may be nil; a node of an older release ignores it.
 func Probe(ctx context.Context, t Asker, addrs []string, question []byte) []cell.Told {
-	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	all := make([]cell.Told, len(addrs))
 	var wg sync.WaitGroup
 	for i, addr := range addrs {
 		wg.Go(func() {
 			all[i].Addr = addr
-			all[i].Status, all[i].Err = probe(ctx, t, addr, question)
+			all[i].Status, all[i].Err = probeAddr(ctx, t, addr, question)
 		})
 	}
 	wg.Wait()
 	return all
 }
 
-// probe asks again while the node there may be starting, or what was sent may have got lost.
-func probe(ctx context.Context, t Asker, addr string, question []byte) ([]byte, error) {
+// probeAddr asks one node for its status. It retries while the node may be starting, or the request
+// may have been lost.
+func probeAddr(ctx context.Context, t Asker, addr string, question []byte) ([]byte, error) {
 	for {
 		_, b, err := t.CallAddr(ctx, addr, wire.KindStatus, question)
-		err = unwrapped(err)
+		err = unwrapNotSent(err)
 		if errors.Is(err, transport.ErrNoHandler) {
-			err = older(ctx, t, addr, err)
+			err = detectFirstRelease(ctx, t, addr, err)
 		}
-		switch passes := errors.Is(err, transport.ErrNoHandler) || errors.Is(err, context.DeadlineExceeded); {
+		switch temporary := errors.Is(err, transport.ErrNoHandler) || errors.Is(err, context.DeadlineExceeded); {
 		case err == nil:
 			return b, nil
 		case ctx.Err() != nil:
-			return nil, silent(ctx, err)
-		case !passes:
-			return nil, trouble(err)
+			return nil, explainProbeTimeout(ctx, err)
+		case !temporary:
+			return nil, explainProbeError(err)
 		}
-		if !sleep(ctx, pace.Jitter(probePause), nil) {
-			return nil, silent(ctx, err)
+		if !sleep(ctx, pace.Jitter(probeRetryDelay), nil) {
+			return nil, explainProbeTimeout(ctx, err)
 		}
 	}
 }
 
-// unwrapped gives what kept a question from being sent: who asked knows the address.
-func unwrapped(err error) error {
+// unwrapNotSent returns the cause of an ErrNotSent without the address, which the caller knows. It
+// returns other errors unchanged.
+func unwrapNotSent(err error) error {
 	if list, ok := err.(interface{ Unwrap() []error }); ok && errors.Is(err, transport.ErrNotSent) {
 		causes := list.Unwrap()
 		return causes[len(causes)-1]
@@ -89,31 +91,36 @@ func unwrapped(err error) error {
 	return err
 }
 
-// silent says how far it came with a node that did not answer in time.
-func silent(ctx context.Context, last error) error {
+// explainProbeTimeout returns an error that says how far the probe got with a node that did not
+// answer in time.
+func explainProbeTimeout(ctx context.Context, last error) error {
 	var dial *net.OpError
 	switch {
 	case errors.Is(last, transport.ErrNoHandler):
 		return fmt.Errorf("the node there is starting: %w", ctx.Err())
 	case errors.As(last, &dial) && dial.Op == "dial":
-		return fmt.Errorf("silent: no connection; the machine is down, or something between drops what is sent: %w", ctx.Err())
+		return fmt.Errorf("silent: no connection; the machine is down, or something between drops what is sent: %w",
+			ctx.Err())
 	}
 	return fmt.Errorf("silent: it takes connections and says nothing; it hangs, or is not chubby: %w", ctx.Err())
 }
 
-// older tells a node of the first release, which knows no such question, from one that is only starting. It gives err for the latter.
-func older(ctx context.Context, t Asker, addr string, err error) error {
+// detectFirstRelease tells a node of the first release, which does not know status requests, from a
+// node that is still starting. It returns err unchanged for a starting node.
+func detectFirstRelease(ctx context.Context, t Asker, addr string, err error) error {
 	_, b, foundErr := t.CallAddr(ctx, addr, wire.KindFound, nil)
 	if foundErr != nil {
 		return err
 	}
 	var a struct{ Cell, ID string }
-	_ = json.Unmarshal(b, &a) // its names are a courtesy
-	return fmt.Errorf("%w: node %q of cell %q has an older release, which does not tell its status; upgrade it", fault.ErrConflict, a.ID, a.Cell)
+	_ = json.Unmarshal(b, &a) // best effort: the names only improve the message
+	return fmt.Errorf("%w: node %q of cell %q has an older release, which does not tell its status; upgrade it",
+		fault.ErrConflict, a.ID, a.Cell)
 }
 
-// trouble says in few words what is wrong with an address. Its cause stays for errors.Is and errors.As.
-func trouble(err error) error {
+// explainProbeError returns an error that says in few words what is wrong with an address. It wraps
+// the cause for errors.Is and errors.As.
+func explainProbeError(err error) error {
 	var name *net.DNSError
 	var record tls.RecordHeaderError
 	switch {
@@ -126,9 +133,11 @@ func trouble(err error) error {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return fmt.Errorf("%w: nobody listens there", syscall.ECONNREFUSED)
 	case errors.Is(err, wire.ErrMagic), errors.As(err, &record):
-		return fmt.Errorf("not chubby: something else answers there, or one side has Secret or TLS and the other has not: %w", err)
+		return fmt.Errorf("not chubby: something else answers there, "+
+			"or one side has Secret or TLS and the other has not: %w", err)
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET):
-		return fmt.Errorf("one side has Secret or TLS and the other has not; or it is not chubby: it hung up on the greeting: %w", err)
+		return fmt.Errorf("one side has Secret or TLS and the other has not; "+
+			"or it is not chubby: it hung up on the greeting: %w", err)
 	}
-	return impostor(err)
+	return explainTLSError(err)
 }

@@ -10,115 +10,130 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// A KeepAlive may go through any member, since only the cell leader answers it. It goes through the home, where others are on
-// their way at the same moment, unless that one failed to bring the last, or something long is on its way there, behind which a
-// lease could end. A cell of one has no other member: then the KeepAlive gets a connection of its own.
+// A KeepAlive may go through any member, since only the cell leader answers it. It normally goes
+// through the home. It takes another member if the last KeepAlive failed at the home, or if a large
+// frame is on that stream, behind which a lease could end. A cell of one node has no other member,
+// so there the KeepAlive gets a connection of its own.
 
-// fallIn waits for the next of the moments at which clients send their KeepAlives, one each pace.Tick. So one awakening of a
-// member serves all that send in the same, and a member whose clients have nothing else to say sleeps between them. They are many
-// enough that ten thousand clients do not come at once. Where time is short nobody waits.
-func fallIn(ctx context.Context) {
+// awaitKeepAliveTick waits for the next moment at which clients send their KeepAlives, one every
+// pace.Tick. So a member wakes once for many clients, and can sleep in between. The ticks are
+// frequent enough that ten thousand clients do not all send at once. If ctx has little time left,
+// or no deadline, it does not wait.
+func awaitKeepAliveTick(ctx context.Context) {
 	if end, ok := ctx.Deadline(); !ok || time.Until(end) < 10*pace.Tick {
 		return
 	}
 	sleep(ctx, pace.Together(pace.Tick), nil)
 }
 
-// soon is longer than a KeepAlive takes where all is well: its member gathers those of its clients for up to a pace.Tick.
-const soon = 2 * pace.Tick
+// normalKeepAliveTime is longer than a KeepAlive takes in a healthy cell, where the member batches
+// KeepAlives for up to a pace.Tick.
+const normalKeepAliveTime = 2 * pace.Tick
 
-// refusalsMost is how many members may refuse a KeepAlive before the keeper pauses.
-const refusalsMost = 3
+// maxKeepAliveRefusals is how many refusals Renew accepts before it returns, so that the keeper
+// pauses.
+const maxKeepAliveRefusals = 3
 
-// Renew asks one member after the other, until one answers or ctx ends. Then the keeper makes the next attempt, with what is to be
-// renewed by then, and that begins with another member.
+// Renew sends a KeepAlive through one member after the other, until one answers or ctx ends. The
+// keeper then makes the next attempt with the sessions that are due by then, and that attempt
+// begins with another member.
 func (r *Cell) Renew(ctx context.Context, k *wire.KeepAlive) (answer []byte, err error) {
 	if len(k.Holds) == 0 {
-		fallIn(ctx)
+		awaitKeepAliveTick(ctx)
 	}
 	payload := wire.AppendKeepAlive(nil, k)
 	for refusals := 0; ; {
-		m, company := r.renewer()
+		m, untilNewConn := r.chooseKeepAliveConn()
 		if m == nil {
 			select {
-			case <-company.Done():
+			case <-untilNewConn.Done():
 				continue
 			case <-ctx.Done():
 				return nil, ctx.Err()
 			}
 		}
-		answer, err = r.renewAt(ctx, m, company, payload)
-		if answerIn(err) != nil {
+		answer, err = r.renewAt(ctx, m, untilNewConn, payload)
+		if remoteErrorOf(err) != nil {
 			refusals++
 		}
-		if err == nil || ctx.Err() != nil || refusals == refusalsMost {
+		if err == nil || ctx.Err() != nil || refusals == maxKeepAliveRefusals {
 			return answer, err
 		}
 	}
 }
 
-// renewAt asks one member, until another comes that may know more.
-func (r *Cell) renewAt(ctx context.Context, m *memberConn, company context.Context, payload []byte) ([]byte, error) {
+// renewAt sends a KeepAlive through one member. It gives up early when untilNewConn ends, because
+// the new connection may work better.
+func (r *Cell) renewAt(
+	ctx context.Context, m *memberConn, untilNewConn context.Context, payload []byte,
+) ([]byte, error) {
 	attempt, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(company, cancel)()
-	if m.stream.Busy() { // everybody is
-		defer time.AfterFunc(soon, func() { life.Wake(m.link.doubted) }).Stop()
+	defer context.AfterFunc(untilNewConn, cancel)()
+	// Even the best stream carries a large frame. If the answer is late, ask for a second stream.
+	if m.stream.IsBusy() {
+		defer time.AfterFunc(normalKeepAliveTime, func() { life.Wake(m.link.checkStream) }).Stop()
 	}
 	asked := time.Now()
 	answer, err := m.call(attempt, wire.KindRenew, payload, wire.CallTime)
-	// Who had less time than a KeepAlive takes that is well has not failed, nor has who was left for another.
-	failed := answerIn(err) != nil || err != nil && (attempt.Err() == nil || ctx.Err() != nil && time.Since(asked) >= soon)
+	// The member has not failed if the attempt was given less than the normal time, or was
+	// cancelled for a new connection.
+	failed := remoteErrorOf(err) != nil ||
+		err != nil && (attempt.Err() == nil || ctx.Err() != nil && time.Since(asked) >= normalKeepAliveTime)
 	r.mu.Lock()
 	if failed {
-		m.unrenewed++
+		m.failedKeepAlives++
 	} else if err == nil {
-		m.unrenewed, r.mu.took = 0, time.Since(asked)
+		m.failedKeepAlives, r.mu.quorumRoundTrip = 0, time.Since(asked)
 	}
 	r.mu.Unlock()
-	if failed && answerIn(err) == nil {
-		life.Wake(m.link.doubted)
+	if failed && remoteErrorOf(err) == nil {
+		life.Wake(m.link.checkStream)
 	}
-	// Who waits for a grant asks nothing by which he would notice that the home is behind and cannot tell him.
+	// A client that waits for a lock sends no requests, so it would not notice that its home member
+	// lags and cannot deliver the grant.
 	if failed || (*r.owner.Load()).Waits() {
-		r.doubt()
+		r.requestHomeCheck()
 	}
 	return answer, err
 }
 
-// renewer chooses who is asked to renew sessions; nil = nobody can be. company ends when there is somebody new to ask.
-func (r *Cell) renewer() (best *memberConn, company context.Context) {
+// chooseKeepAliveConn returns the best stream for a KeepAlive, or nil if there is none.
+// untilNewConn ends when there is a new stream to try. It also closes streams for KeepAlives that
+// are no longer needed.
+func (r *Cell) chooseKeepAliveConn() (best *memberConn, untilNewConn context.Context) {
 	r.mu.Lock()
 	var idle []*memberConn
-	least := 0
+	bestCost := 0
 	for _, l := range r.mu.links {
-		if l.side != nil && l.open() && !l.conn.stream.Busy() {
-			idle, l.side = append(idle, l.side), nil
+		if l.keepAliveConn != nil && l.isConnected() && !l.conn.stream.IsBusy() {
+			idle, l.keepAliveConn = append(idle, l.keepAliveConn), nil
 		}
-		for _, c := range [...]*memberConn{l.conn, l.side} {
-			if c == nil || c.stream.Life().Err() != nil || !r.ours(c) {
+		for _, c := range [...]*memberConn{l.conn, l.keepAliveConn} {
+			if c == nil || c.stream.Life().Err() != nil || !r.isInOwnCellLocked(c) {
 				continue
 			}
-			cost := 4 * c.unrenewed
-			if c.stream.Busy() {
+			cost := 4 * c.failedKeepAlives
+			if c.stream.IsBusy() {
 				cost += 2
 			}
 			if c != r.mu.home {
 				cost++
 			}
-			// Of equals the newest: it is there because something was wrong.
-			if best == nil || cost < least || cost == least && c.since.After(best.since) {
-				best, least = c, cost
+			// Among equals, take the newest stream: it was opened because an older one had a
+			// problem.
+			if best == nil || cost < bestCost || cost == bestCost && c.connectedAt.After(best.connectedAt) {
+				best, bestCost = c, cost
 			}
 		}
 	}
-	company = r.mu.company
+	untilNewConn = r.mu.untilNewConn
 	r.mu.Unlock()
 	for _, c := range idle {
-		c.stream.Fail(errNotNeeded)
+		c.stream.Fail(errKeepAliveConnUnneeded)
 	}
-	return best, company
+	return best, untilNewConn
 }
 
-// errNotNeeded ends a connection that KeepAlives had for themselves.
-var errNotNeeded = errors.New("what was long on the way has arrived")
+// errKeepAliveConnUnneeded ends a stream that was opened only for KeepAlives.
+var errKeepAliveConnUnneeded = errors.New("what was long on the way has arrived")

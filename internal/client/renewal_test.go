@@ -16,17 +16,18 @@ import (
 
 var keepAlive = &wire.KeepAlive{Sessions: []uint64{7}}
 
-func silent(ctx context.Context, _ []byte) ([]byte, error) {
+func explainProbeTimeout(ctx context.Context, _ []byte) ([]byte, error) {
 	<-ctx.Done()
 	return nil, ctx.Err()
 }
 
-// renewed makes the attempts of a keeper whose lease is 12 s, and tells how long it took until one was answered.
+// renewed makes the attempts of a keeper whose lease is 12 s, and tells how long it took until one
+// was answered.
 func renewed(t *testing.T, r *client.Cell) time.Duration {
 	t.Helper()
 	began := time.Now()
-	for patience := 1200 * time.Millisecond; time.Since(began) < time.Minute; patience = 4 * time.Second {
-		if _, err := r.Renew(within(t, patience), keepAlive); err == nil {
+	for timeout := 1200 * time.Millisecond; time.Since(began) < time.Minute; timeout = 4 * time.Second {
+		if _, err := r.Renew(within(t, timeout), keepAlive); err == nil {
 			return time.Since(began)
 		}
 		time.Sleep(100 * time.Millisecond)
@@ -35,7 +36,8 @@ func renewed(t *testing.T, r *client.Cell) time.Duration {
 	return 0
 }
 
-// A member that is silent costs a session one KeepAlive, and one that refuses costs it none: the next member is asked.
+// A member that is silent costs a session one KeepAlive, and one that refuses costs it none: the
+// next member is asked.
 func TestKeepAliveGoesToTheNextMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
@@ -56,8 +58,8 @@ func TestKeepAliveGoesToTheNextMember(t *testing.T) {
 			t.Errorf("the home refuses: %v", err)
 		}
 		time.Sleep(time.Second) // the home is well, as far as it says
-		a.on(wire.KindRenew, silent)
-		a.on(wire.KindContact, silent)
+		a.on(wire.KindRenew, explainProbeTimeout)
+		a.on(wire.KindContact, explainProbeTimeout)
 		if _, err := r.Renew(within(t, 200*time.Millisecond), keepAlive); err == nil {
 			t.Error("the home is silent, and was not asked")
 		}
@@ -67,8 +69,8 @@ func TestKeepAliveGoesToTheNextMember(t *testing.T) {
 	})
 }
 
-// Something between the client and all members forgets their connections, and says nothing. New ones pass. They are made, to all
-// members at once, before a lease can end.
+// Something between the client and all members forgets their connections, and says nothing. New
+// ones pass. They are made, to all members at once, before a lease can end.
 func TestForgottenConnectionsAreReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
@@ -92,7 +94,8 @@ func (b *balancer) Dial(ctx context.Context, _ string) (net.Conn, error) {
 	return b.Host.Dial(ctx, b.to.Load().name+":1")
 }
 
-// A client has one address, a load balancer's. Its member loses the cell, and the next connection leads to one that has not.
+// A client has one address, a load balancer's. Its member loses the cell, and the next connection
+// leads to one that has not.
 func TestBalancerIsDialledAnew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
@@ -103,7 +106,7 @@ func TestBalancerIsDialledAnew(t *testing.T) {
 		c.Network = lb
 		r, _ := dial(t, c)
 		a.on(wire.KindContact, answer(wire.AppendContact(nil, new(wire.Contact)), nil))
-		a.on(wire.KindRenew, silent)
+		a.on(wire.KindRenew, explainProbeTimeout)
 		time.Sleep(time.Second)
 		lb.to.Store(b)
 		if took := renewed(t, r); took > 7*time.Second {
@@ -115,7 +118,8 @@ func TestBalancerIsDialledAnew(t *testing.T) {
 	})
 }
 
-// In a cell of one a KeepAlive does not wait behind what is long either: it has a connection of its own, for as long as it needs it.
+// In a cell of one a KeepAlive does not wait behind what is long either: it has a connection of its
+// own, for as long as it needs it.
 func TestKeepAliveHasItsOwnConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()

@@ -16,8 +16,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// slowCell runs f in a bubble with a node and a Client. slow makes their network carry so many KiB a second in each
-// direction of each stream; 0 = it is fast again.
+// slowCell runs f in a bubble with a node and a Client. slow makes their network carry so many KiB
+// a second in each direction of each stream; 0 = it is fast again.
 func slowCell(t *testing.T, f func(t *testing.T, n *chubby.Node, c *chubby.Client, slow func(kib int))) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -45,8 +45,8 @@ func slowCell(t *testing.T, f func(t *testing.T, n *chubby.Node, c *chubby.Clien
 	})
 }
 
-// A directory that takes a slow line many times longer than any time-out arrives at the first attempt, as it was at one
-// moment, and the client's session does not suffer.
+// A directory that takes a slow line many times longer than any time-out arrives at the first
+// attempt, as it was at one moment, and the client's session does not suffer.
 func TestListOverSlowLine(t *testing.T) {
 	slowCell(t, func(t *testing.T, n *chubby.Node, c *chubby.Client, slow func(int)) {
 		const children = 12_800
@@ -107,8 +107,9 @@ func TestListOverSlowLine(t *testing.T) {
 	})
 }
 
-// However long the answer to a KeepAlive takes among others, the session does not suffer from it, as long as that is less than
-// its lease. Nor does it when the loop of Children asks for part after part.
+// However long the answer to a KeepAlive takes among others, the session does not suffer from it,
+// as long as that is less than its lease. Nor does it when the loop of Children asks for part after
+// part.
 func TestKeepAliveAmongLists(t *testing.T) {
 	slowCell(t, func(t *testing.T, n *chubby.Node, c *chubby.Client, slow func(int)) {
 		const children = 2_000
@@ -224,7 +225,8 @@ func TestLargeContentsOverSlowLine(t *testing.T) {
 	})
 }
 
-// A directory with contents arrives over a slow line, in parts and whole, and the client's session does not suffer.
+// A directory with contents arrives over a slow line, in parts and whole, and the client's session
+// does not suffer.
 func TestDirectoryWithContentsOverSlowLine(t *testing.T) {
 	slowCell(t, func(t *testing.T, n *chubby.Node, c *chubby.Client, slow func(int)) {
 		const files, size = 9, 100 << 10

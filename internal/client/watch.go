@@ -14,67 +14,75 @@ import (
 	"github.com/chubbygo/chubby/internal/state/watch"
 )
 
-// watcher is a watch at the home of a dialled Client. All members have the same events under the same revisions, so
-// when the home is lost it goes on at another from the revision after the last one that it was told whole.
+// watcher is a watch at the home of a dialled Client. All members have the same events under the
+// same revisions. So when the home is lost, the watch continues at another member, after the last
+// revision that it received whole.
 type watcher struct {
-	cell  *Cell
-	key   watch.Key
-	begun bool   // it has been registered once
-	epoch uint64 // of the revisions that it has seen
+	cell       *Cell
+	key        watch.Key
+	registered bool   // the watch has been registered at least once
+	epoch      uint64 // the epoch of the revisions that the watch has seen
 
-	done   uint64        // everything up to here is in told, or was given
-	given  uint64        // everything up to here was given
-	told   []state.Event // not given yet
-	led    bool          // another node leads, since what is in told
-	leader string        // who, as far as this watch knows
+	receivedRevision uint64        // all events up to this revision have been received
+	returnedRevision uint64        // all events up to this revision have been returned by Next
+	pendingEvents    []state.Event // events that were received and not yet returned by Next
+	// The cell leader has changed; Next reports it after the pending events.
+	leaderChanged bool
+	leader        string // the cell leader, as far as this watch knows
 
 	mu struct {
 		sync.Mutex
-		conn   *memberConn     // where it is registered; nil: nowhere
-		asHome context.Context // of that member as home
-		number uint64          // there
+		conn    *memberConn     // the member at which the watch is registered, or nil
+		homeCtx context.Context // ends when that member stops being the home
+		id      uint64          // the watch's id at its member
 	}
 }
 
-// watchPause is before a watch that failed is begun again.
-const watchPause = 20 * time.Millisecond
+// watchRetryDelay is the pause before a failed watch is registered again.
+const watchRetryDelay = 20 * time.Millisecond
 
 func (r *Cell) Register(ctx context.Context, key watch.Key, from uint64) (cell.Watcher, uint64, error) {
 	w := &watcher{cell: r, key: key}
-	now, err := w.join(ctx, from)
+	now, err := w.registerAtHome(ctx, from)
 	if err != nil {
 		return nil, 0, err
 	}
-	w.given = w.done
+	w.returnedRevision = w.receivedRevision
 	return w, now, nil
 }
 
-// join registers the watch at the home, for revisions from the given one on; 0 means what is acknowledged after the call.
-func (w *watcher) join(ctx context.Context, from uint64) (now uint64, err error) {
+// registerAtHome registers the watch at the home, starting at revision from. If from is 0, the
+// watch gets the changes that are acknowledged after the call.
+func (w *watcher) registerAtHome(ctx context.Context, from uint64) (now uint64, err error) {
 	r := w.cell
 	call := wire.WatchCall{Path: w.key.Path, Recursive: w.key.Recursive, From: from}
-	err = r.try(ctx, nil, r.opts.MaxRetries, func(m *memberConn, _ bool) verdict {
+	err = r.retry(ctx, nil, r.opts.MaxRetries, func(m *memberConn, _ bool) attemptResult {
 		if w.epoch != 0 && m.attached.Epoch != w.epoch {
-			return verdict{done: true, err: fmt.Errorf("%w: revision %d is of another epoch; read the state and watch again", fault.ErrLagged, from)}
+			err := fmt.Errorf("%w: revision %d is of another epoch; read the state and watch again",
+				fault.ErrLagged, from)
+			return attemptResult{done: true, err: err}
 		}
-		// A number of its own for each attempt: what became of the last one is not known.
-		call.Number = r.numbers.Add(1)
-		asHome := r.asHome(m)
-		told, err := ask(ctx, m, wire.KindWatch, wire.AppendWatchCall(nil, &call), wire.CallTime, wire.ParseWatched)
+		// Each attempt uses a new id, because the last attempt may or may not have registered the
+		// watch.
+		call.Number = r.lastCursorID.Add(1)
+		homeCtx := r.homeCtxOf(m)
+		request := wire.AppendWatchCall(nil, &call)
+		answer, err := callAndDecode(ctx, m, wire.KindWatch, request, wire.CallTime, wire.ParseWatched)
 		if err != nil {
-			m.end(call.Number)
-			return readVerdict(err).patientIf(w.begun) // somebody loops over it
+			m.endCursorOrWatch(call.Number)
+			// Overload must not end a watch that is in use.
+			return classifyRead(err).retryOverloadIf(w.registered)
 		}
-		now = told.Now
-		w.begun, w.epoch, w.done = true, m.attached.Epoch, told.Done
-		if told.Leader != "" {
-			w.led = w.led || w.leader != "" && w.leader != told.Leader
-			w.leader = told.Leader
+		now = answer.Now
+		w.registered, w.epoch, w.receivedRevision = true, m.attached.Epoch, answer.Done
+		if answer.Leader != "" {
+			w.leaderChanged = w.leaderChanged || w.leader != "" && w.leader != answer.Leader
+			w.leader = answer.Leader
 		}
 		w.mu.Lock()
-		w.mu.conn, w.mu.asHome, w.mu.number = m, asHome, call.Number
+		w.mu.conn, w.mu.homeCtx, w.mu.id = m, homeCtx, call.Number
 		w.mu.Unlock()
-		return verdict{done: true}
+		return attemptResult{done: true}
 	})
 	return now, err
 }
@@ -84,78 +92,81 @@ func (w *watcher) Next(ctx context.Context) (cell.Sight, error) {
 		if err := ctx.Err(); err != nil {
 			return cell.Sight{}, err
 		}
-		if n := len(w.told); n > 0 {
+		if n := len(w.pendingEvents); n > 0 {
 			i := 1
-			for i < n && w.told[i].Revision == w.told[0].Revision {
+			for i < n && w.pendingEvents[i].Revision == w.pendingEvents[0].Revision {
 				i++
 			}
-			events := w.told[:i:i]
-			w.told, w.given = w.told[i:], events[0].Revision
-			return cell.Sight{Done: w.given, Events: events}, nil
+			events := w.pendingEvents[:i:i]
+			w.pendingEvents, w.returnedRevision = w.pendingEvents[i:], events[0].Revision
+			return cell.Sight{Done: w.returnedRevision, Events: events}, nil
 		}
-		w.given = max(w.given, w.done)
-		if w.led {
-			w.led = false
-			return cell.Sight{Led: true, Done: w.given}, nil
+		w.returnedRevision = max(w.returnedRevision, w.receivedRevision)
+		if w.leaderChanged {
+			w.leaderChanged = false
+			return cell.Sight{Led: true, Done: w.returnedRevision}, nil
 		}
-		if err := w.fetch(ctx); err != nil {
+		if err := w.fetchEvents(ctx); err != nil {
 			return cell.Sight{}, err
 		}
 	}
 }
 
-// fetch waits for more.
-func (w *watcher) fetch(ctx context.Context) error {
+// fetchEvents waits for more events from the home. If the home has changed, it registers the watch
+// again instead.
+func (w *watcher) fetchEvents(ctx context.Context) error {
 	r := w.cell
 	w.mu.Lock()
-	m, asHome, number := w.mu.conn, w.mu.asHome, w.mu.number
+	m, homeCtx, number := w.mu.conn, w.mu.homeCtx, w.mu.id
 	w.mu.Unlock()
-	if m == nil || asHome.Err() != nil {
-		w.Close() // at a member that is home no longer
-		_, err := w.join(ctx, w.done+1)
+	if m == nil || homeCtx.Err() != nil {
+		w.Close() // unregister at the member that is no longer the home
+		_, err := w.registerAtHome(ctx, w.receivedRevision+1)
 		return err
 	}
 	bounded, cancel := context.WithCancel(ctx)
-	stop := context.AfterFunc(asHome, cancel)
-	told, err := ask(bounded, m, wire.KindNext, wire.AppendNumber(nil, number), wire.WatchTime+wire.CallTime, wire.ParseWatched)
+	stop := context.AfterFunc(homeCtx, cancel)
+	request := wire.AppendNumber(nil, number)
+	answer, err := callAndDecode(bounded, m, wire.KindNext, request, wire.WatchTime+wire.CallTime, wire.ParseWatched)
 	stop()
 	cancel()
 	if err != nil {
-		if errors.Is(answerIn(err), fault.ErrLagged) {
+		if errors.Is(remoteErrorOf(err), fault.ErrLagged) {
 			return err
 		}
 		w.Close()
-		select { // a member that answers with errors must not be asked in a circle
-		case <-time.After(watchPause):
+		// Pause, or a member that answers with errors would be asked in a tight loop.
+		select {
+		case <-time.After(watchRetryDelay):
 		case <-ctx.Done():
 		case <-r.halt:
 			return r.StopCause()
 		}
 		return nil
 	}
-	if !told.InContact {
-		r.doubt()
+	if !answer.InContact {
+		r.requestHomeCheck()
 	}
-	if told.Led {
-		w.led = true
+	if answer.Led {
+		w.leaderChanged = true
 	}
-	if told.Leader != "" {
-		w.leader = told.Leader
+	if answer.Leader != "" {
+		w.leader = answer.Leader
 	}
-	w.done = max(w.done, told.Done)
-	for i := range told.Events {
-		e := &told.Events[i]
-		w.told = append(w.told, state.Told(state.EventKind(e.Kind), e.Path, e.Revision, &e.Entry))
+	w.receivedRevision = max(w.receivedRevision, answer.Done)
+	for i := range answer.Events {
+		e := &answer.Events[i]
+		w.pendingEvents = append(w.pendingEvents, state.Told(state.EventKind(e.Kind), e.Path, e.Revision, &e.Entry))
 	}
 	return nil
 }
 
-// Rejoin goes on from the present.
+// Rejoin skips all missed events, and continues the watch from the present.
 func (w *watcher) Rejoin(ctx context.Context) error {
 	w.Close()
-	w.told, w.epoch = nil, 0
-	now, err := w.join(ctx, 0)
-	w.given = w.done
+	w.pendingEvents, w.epoch = nil, 0
+	now, err := w.registerAtHome(ctx, 0)
+	w.returnedRevision = w.receivedRevision
 	(*w.cell.owner.Load()).Saw(now)
 	return err
 }
@@ -163,10 +174,10 @@ func (w *watcher) Rejoin(ctx context.Context) error {
 // Close ends the registration, if there is one.
 func (w *watcher) Close() {
 	w.mu.Lock()
-	m, number := w.mu.conn, w.mu.number
+	m, number := w.mu.conn, w.mu.id
 	w.mu.conn = nil
 	w.mu.Unlock()
 	if m != nil {
-		m.end(number)
+		m.endCursorOrWatch(number)
 	}
 }

@@ -35,7 +35,8 @@ func (m *member) events(last uint64) {
 	})
 }
 
-// A watch whose home is lost goes on at the next one, however busy that is at first: each revision is told once.
+// A watch whose home is lost goes on at the next one, however busy that is at first: each revision
+// is told once.
 func TestWatchGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()

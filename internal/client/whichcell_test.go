@@ -34,8 +34,8 @@ func where(t *testing.T, r *client.Cell, members ...*member) string {
 	return at
 }
 
-// Addresses change hands one after the other. The client stays in its cell until most of them lead to a newer epoch, and
-// never goes back. By then all its sessions have ended.
+// Addresses change hands one after the other. The client stays in its cell until most of them lead
+// to a newer epoch, and never goes back. By then all its sessions have ended.
 func TestAddressesChangeHands(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
@@ -79,7 +79,8 @@ func TestAddressesChangeHands(t *testing.T) {
 	})
 }
 
-// Nobody of the next epoch is asked anything, by the cache neither, before the sessions of the last one have ended.
+// Nobody of the next epoch is asked anything, by the cache neither, before the sessions of the last
+// one have ended.
 func TestSessionsEndBeforeNextEpoch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
@@ -156,7 +157,8 @@ func TestMeet(t *testing.T) {
 	}
 }
 
-// While its members get a release that tells the id of their cell, a client stays where it is, and knows the id from then on.
+// While its members get a release that tells the id of their cell, a client stays where it is, and
+// knows the id from then on.
 func TestCellIsNamedLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()

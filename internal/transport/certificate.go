@@ -6,85 +6,92 @@ import (
 	"time"
 )
 
-// certificateEvery is how often functions that give certificates are asked again: a node whose streams all stand shows nobody
-// the certificate that it has been given meanwhile.
-const certificateEvery = time.Minute
+// certificateRefreshInterval is how often the user's certificate callbacks are called again. While
+// all streams stay open no handshake calls them, so the node would not notice a renewed
+// certificate.
+const certificateRefreshInterval = time.Minute
 
-// ownCertificate knows when the certificates end by which this node proves who it is. The zero value knows none.
+// ownCertificate records the validity and the names of this node's own certificates. The zero value
+// knows no certificate.
 type ownCertificate struct {
-	fixed validity // of those in the configuration; zero = there are none, or they have no end
-	names []string // in those of the configuration
-	given bool     // there are functions that give others
+	staticValidity validity // of the certificate in tls.Config.Certificates that expires first
+	staticNames    []string // the names in all of tls.Config.Certificates
+	hasCallbacks   bool     // the configuration has GetCertificate or GetClientCertificate
 
-	mu    sync.Mutex
-	asked [2]certificateRequest // as a server, as a client
+	mu           sync.Mutex
+	lastRequests [2]certificateRequest // index 0 is for this node as server, 1 as client
 }
 
-// certificateRequest is what the user's function was last asked for a certificate, and how long that is good which it gave.
+// certificateRequest is the last successful call of one of the user's certificate callbacks, with
+// the validity and the names of the certificate that it returned.
 type certificateRequest struct {
-	again func() (*tls.Certificate, error)
-	good  validity
-	names []string
+	fetch    func() (*tls.Certificate, error)
+	validity validity
+	names    []string
 }
 
-// validity is from when until when a certificate is good.
-type validity struct{ from, ends time.Time }
+// validity is the period in which a certificate is valid.
+type validity struct{ notBefore, notAfter time.Time }
 
-// watch has conf, which is the user's, tell which certificates it gives.
-func (o *ownCertificate) watch(conf *tls.Config) {
-	o.given = conf.GetCertificate != nil || conf.GetClientCertificate != nil
+// observe records the certificates in conf, and wraps its certificate callbacks to record what they
+// return.
+func (o *ownCertificate) observe(conf *tls.Config) {
+	o.hasCallbacks = conf.GetCertificate != nil || conf.GetClientCertificate != nil
 	if serve := conf.GetCertificate; serve != nil {
 		conf.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-			return o.ask(0, func() (*tls.Certificate, error) { return serve(hello) })
+			return o.fetchAndRecord(0, func() (*tls.Certificate, error) { return serve(hello) })
 		}
 	}
 	if present := conf.GetClientCertificate; present != nil {
 		conf.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			return o.ask(1, func() (*tls.Certificate, error) { return present(request) })
+			return o.fetchAndRecord(1, func() (*tls.Certificate, error) { return present(request) })
 		}
 		if conf.GetCertificate != nil {
-			return // the fixed ones are shown to nobody
+			return // with both callbacks set, TLS never presents conf.Certificates
 		}
 	}
 	for i := range conf.Certificates {
-		o.fixed = earlier(o.fixed, validityOf(&conf.Certificates[i]))
-		o.names = append(o.names, certificateNames(leafOf(&conf.Certificates[i]))...)
+		o.staticValidity = earlierExpiry(o.staticValidity, validityOf(&conf.Certificates[i]))
+		o.staticNames = append(o.staticNames, certificateNames(leafOf(&conf.Certificates[i]))...)
 	}
 }
 
-func (o *ownCertificate) ask(side int, get func() (*tls.Certificate, error)) (*tls.Certificate, error) {
+// fetchAndRecord calls one of the user's certificate callbacks, and records the certificate that it
+// returns.
+func (o *ownCertificate) fetchAndRecord(side int, get func() (*tls.Certificate, error)) (*tls.Certificate, error) {
 	c, err := get()
 	if err == nil && c != nil {
 		good, names := validityOf(c), certificateNames(leafOf(c))
 		o.mu.Lock()
-		o.asked[side] = certificateRequest{get, good, names}
+		o.lastRequests[side] = certificateRequest{fetch: get, validity: good, names: names}
 		o.mu.Unlock()
 	}
 	return c, err
 }
 
-// askAgain repeats the last questions.
-func (o *ownCertificate) askAgain() {
-	for side := range o.asked {
+// refresh calls each of the user's certificate callbacks again, with its last argument.
+func (o *ownCertificate) refresh() {
+	for side := range o.lastRequests {
 		o.mu.Lock()
-		q := o.asked[side]
+		q := o.lastRequests[side]
 		o.mu.Unlock()
-		if q.again != nil {
-			o.ask(side, q.again) // if it fails, what it gave last holds
+		if q.fetch != nil {
+			o.fetchAndRecord(side, q.fetch) // after an error the last certificate stays on record
 		}
 	}
 }
 
-// first gives that of them which ends first; zero = none is known that does.
-func (o *ownCertificate) first() validity {
+// firstToExpire returns the validity of the own certificate that expires first, or zero if none is
+// known.
+func (o *ownCertificate) firstToExpire() validity {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return earlier(o.fixed, earlier(o.asked[0].good, o.asked[1].good))
+	return earlierExpiry(o.staticValidity, earlierExpiry(o.lastRequests[0].validity, o.lastRequests[1].validity))
 }
 
-// earlier gives what ends first, and takes zero for never.
-func earlier(a, b validity) validity {
-	if a.ends.IsZero() || !b.ends.IsZero() && b.ends.Before(a.ends) {
+// earlierExpiry returns the validity that ends first. A zero end means never.
+func earlierExpiry(a, b validity) validity {
+	if a.notAfter.IsZero() || !b.notAfter.IsZero() && b.notAfter.Before(a.notAfter) {
 		return b
 	}
 	return a
@@ -93,29 +100,30 @@ func earlier(a, b validity) validity {
 func validityOf(c *tls.Certificate) validity {
 	leaf := leafOf(c)
 	if leaf == nil {
-		return validity{} // a handshake will say what is wrong
+		return validity{} // a handshake will report what is wrong with the certificate
 	}
 	return validity{leaf.NotBefore, leaf.NotAfter}
 }
 
-// Certificate gives from when until when the certificate is good by which this node proves who it is, zero if it has none that
-// ends, or has not been asked for one yet.
+// Certificate returns the validity of the certificate by which this node proves its identity. It
+// returns zero times if the node has no certificate that expires, or has not been asked for one
+// yet.
 func (t *Transport) Certificate() (from, ends time.Time) {
-	if t.c.Security == nil {
+	if t.cfg.Security == nil {
 		return from, ends
 	}
-	first := t.c.Security.own.first()
-	return first.from, first.ends
+	first := t.cfg.Security.ownCert.firstToExpire()
+	return first.notBefore, first.notAfter
 }
 
-// renew keeps that true while no stream begins.
-func (t *Transport) renew() {
-	tick := time.NewTicker(certificateEvery)
+// refreshCertificateLoop keeps the result of Certificate up to date while no new stream is opened.
+func (t *Transport) refreshCertificateLoop() {
+	tick := time.NewTicker(certificateRefreshInterval)
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
-			t.c.Security.own.askAgain()
+			t.cfg.Security.ownCert.refresh()
 		case <-t.ctx.Done():
 			return
 		}

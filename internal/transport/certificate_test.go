@@ -14,13 +14,13 @@ func TestOwnCertificateEnds(t *testing.T) {
 	until := func(day int) tls.Certificate { return tls.Certificate{Leaf: &x509.Certificate{NotAfter: at(day)}} }
 	want := func(o *ownCertificate, what string, end time.Time) {
 		t.Helper()
-		if got := o.first().ends; !got.Equal(end) {
+		if got := o.firstToExpire().notAfter; !got.Equal(end) {
 			t.Errorf("%s: %v, want %v", what, got, end)
 		}
 	}
 
 	fixed := &ownCertificate{}
-	fixed.watch(&tls.Config{Certificates: []tls.Certificate{until(9), until(5)}})
+	fixed.observe(&tls.Config{Certificates: []tls.Certificate{until(9), until(5)}})
 	want(fixed, "the first of two ends", at(5))
 	want(&ownCertificate{}, "there is none", time.Time{})
 
@@ -31,19 +31,19 @@ func TestOwnCertificateEnds(t *testing.T) {
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &given, fault },
 	}
 	o := &ownCertificate{}
-	o.watch(conf)
+	o.observe(conf)
 	want(o, "nobody has asked", time.Time{})
-	o.askAgain()
+	o.refresh()
 	if c, err := conf.GetClientCertificate(&tls.CertificateRequestInfo{}); c != &given || err != nil {
 		t.Fatalf("the user's function gave %v, %v", c, err)
 	}
 	want(o, "a stream began", at(3))
 	given = until(30)
 	want(o, "it was renewed, and nobody looked", at(3))
-	o.askAgain()
+	o.refresh()
 	want(o, "somebody looked", at(30))
 	fault = errors.New("no such file")
-	o.askAgain()
+	o.refresh()
 	want(o, "the function fails", at(30))
 	fault, given = nil, until(20)
 	if _, err := conf.GetCertificate(&tls.ClientHelloInfo{}); err != nil {

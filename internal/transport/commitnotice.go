@@ -7,101 +7,107 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/chubbygo/chubby/internal/base/life"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/protocol/witness"
 )
 
-// catchUpSilence is for how long a member that was sent a snapshot may be silent until nobody waits for it any more.
-const catchUpSilence = 30 * time.Second
+// maxCatchUpSilence is how long a member that was sent a snapshot may be silent before CatchingUp
+// leaves it out.
+const maxCatchUpSilence = 30 * time.Second
 
 // progress is what a leader knows about a peer's log, from answers in its own term only.
 type progress struct {
-	term   uint64         // of what follows
-	header raft.RPCHeader // as raft sends it in this term
-	match  uint64         // the peer's log equals ours up to here
-	own    uint64         // highest matched entry that is itself of this term; 0 = none
-	heard  time.Time
-	taking uint64    // last entry of the snapshot that it was sent last, in this term
-	given  int64     // size of that; 0 = it was sent none
-	owed   time.Time // since when entries wait to be taken, and no part of any has been; zero = none wait. See Blocked
+	term          uint64         // the leader's term to which the other fields belong
+	header        raft.RPCHeader // the header that raft sends in this term
+	match         uint64         // the peer's log equals this node's log up to this index
+	matchInTerm   uint64         // highest matched entry that is itself of this term; 0 if none
+	lastContact   time.Time      // when the peer last answered
+	snapshotIndex uint64         // last index of the latest snapshot sent to the peer in this term
+	snapshotBytes int64          // size of the latest snapshot sent to the peer; 0 if none was sent
+	// pendingSince is since when entries have waited for the peer with no part of them getting
+	// through. It is zero if no entries wait. See Blocked.
+	pendingSince time.Time
 
-	needsSnapshot bool // what waits to be taken is a snapshot
-	snapshotLost  bool // the last stream with that snapshot broke before anything was known to move
+	needsSnapshot bool // the peer waits for a snapshot, not for entries
+	snapshotLost  bool // the last snapshot stream broke before any data was known to get through
 }
 
-// sends notes that raft sends args to the peer.
-func (p *peer) sends(args *raft.AppendEntriesRequest) {
+// recordSend records that raft is sending args to the peer.
+func (p *peer) recordSend(args *raft.AppendEntriesRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if args.Term > p.mu.progress.term {
-		heard := p.mu.progress.heard
-		p.mu.progress = progress{term: args.Term, header: args.RPCHeader, heard: heard}
+		heard := p.mu.progress.lastContact
+		p.mu.progress = progress{term: args.Term, header: args.RPCHeader, lastContact: heard}
 	}
-	if p.mu.progress.owed.IsZero() {
-		p.mu.progress.owed = time.Now()
+	if p.mu.progress.pendingSince.IsZero() {
+		p.mu.progress.pendingSince = time.Now()
 	}
 }
 
-// heard notes that the peer answered.
-func (p *peer) heard() {
-	if p.t.c.Witness != nil {
-		defer p.t.moved.ring()
+// recordContact records that the peer answered a heartbeat.
+func (p *peer) recordContact() {
+	if p.t.cfg.Witness != nil {
+		defer p.t.followerAnswered.fire()
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	g := &p.mu.progress
 	now := time.Now()
-	if now.Sub(g.heard) > p.t.streamTimeout && !g.owed.IsZero() {
-		g.owed = now // it was away, and took nothing for that reason
+	if now.Sub(g.lastContact) > p.t.streamTimeout && !g.pendingSince.IsZero() {
+		g.pendingSince = now // the peer was away, which explains why it took no entries
 	}
-	g.heard = now
+	g.lastContact = now
 }
 
-// acked notes the answer to a request whose last entry, or whose previous entry if it had none, was (index, entryTerm).
-// It reports whether more may now be known to be committed.
-func (p *peer) acked(term, index, entryTerm uint64, success bool) bool {
-	if p.t.c.Witness != nil {
-		defer p.t.moved.ring()
+// recordAck records the answer to a request whose last entry, or whose previous entry if it had
+// none, was (index, entryTerm). It reports whether the peer may now be told a higher commit index.
+func (p *peer) recordAck(term, index, entryTerm uint64, success bool) bool {
+	if p.t.cfg.Witness != nil {
+		defer p.t.followerAnswered.fire()
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	g := &p.mu.progress
-	g.heard, g.owed = time.Now(), time.Time{}
+	g.lastContact, g.pendingSince = time.Now(), time.Time{}
 	g.needsSnapshot, g.snapshotLost = false, false
 	if !success || g.term != term {
 		return false
 	}
 	g.match = max(g.match, index)
 	p.rememberCommitted()
-	if entryTerm == term && index > g.own {
-		g.own = index
+	if entryTerm == term && index > g.matchInTerm {
+		g.matchInTerm = index
 		return true
 	}
 	return false
 }
 
-// installs notes that a snapshot is being sent to the peer. When it has that it goes on with the next entry.
-func (p *peer) installs(args *raft.InstallSnapshotRequest) {
+// recordSnapshotSend records that a snapshot is being sent to the peer. After the snapshot the peer
+// needs the entry that follows it.
+func (p *peer) recordSnapshotSend(args *raft.InstallSnapshotRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	g := &p.mu.progress
 	if args.Term > g.term {
-		*g = progress{term: args.Term, header: args.RPCHeader, heard: g.heard}
+		*g = progress{term: args.Term, header: args.RPCHeader, lastContact: g.lastContact}
 	}
 	if args.Term == g.term {
-		g.taking, g.given = args.LastLogIndex, args.Size
+		g.snapshotIndex, g.snapshotBytes = args.LastLogIndex, args.Size
 	}
 }
 
-// Catching is how far a member is that was sent a snapshot in this node's term.
+// Catching is the progress of a member that was sent a snapshot in this node's term.
 type Catching struct {
-	Has   uint64 // the last entry that it has, or will have with the snapshot that is on its way to it
-	Bytes int64  // size of that snapshot
+	Has   uint64 // the member's last entry, counting a snapshot that is on its way to it
+	Bytes int64  // size of the snapshot that the member was sent
 }
 
-// CatchingUp gives the members that were sent a snapshot in the term that this node leads, but for those that are silent.
+// CatchingUp returns the members that were sent a snapshot in the term that this node leads, except
+// those that are silent.
 func (t *Transport) CatchingUp() (list []Catching) {
-	term := t.leads.Load()
+	term := t.ledTerm.Load()
 	t.mu.Lock()
 	peers := slices.Collect(maps.Values(t.mu.peers))
 	t.mu.Unlock()
@@ -109,20 +115,22 @@ func (t *Transport) CatchingUp() (list []Catching) {
 		p.mu.Lock()
 		g := p.mu.progress
 		p.mu.Unlock()
-		if term > 0 && g.term == term && g.given > 0 && time.Since(g.heard) < catchUpSilence && p.isListed() {
-			list = append(list, Catching{max(g.match, g.taking), g.given})
+		sentSnapshot := term > 0 && g.term == term && g.snapshotBytes > 0
+		if sentSnapshot && time.Since(g.lastContact) < maxCatchUpSilence && p.inConfiguration() {
+			list = append(list, Catching{max(g.match, g.snapshotIndex), g.snapshotBytes})
 		}
 	}
 	return list
 }
 
-// installed notes that the peer took a snapshot.
-func (p *peer) installed(args *raft.InstallSnapshotRequest) {
-	p.acked(args.Term, args.LastLogIndex, args.LastLogTerm, true)
+// recordSnapshotInstalled records that the peer has installed a snapshot.
+func (p *peer) recordSnapshotInstalled(args *raft.InstallSnapshotRequest) {
+	p.recordAck(args.Term, args.LastLogIndex, args.LastLogTerm, true)
 }
 
-// Matched gives the last index that the server acknowledged in the term that this node leads, and how long ago it last
-// answered anything. ok is false if this node does not lead or the server has not been sent anything yet.
+// Matched returns the last index that the server acknowledged in the term that this node leads, and
+// how long ago it last answered anything. ok is false if this node does not lead or the server has
+// not been sent anything yet.
 func (t *Transport) Matched(id raft.ServerID) (index uint64, lastContact time.Duration, ok bool) {
 	if witness.Is(id) {
 		return t.witnessMatched()
@@ -130,20 +138,21 @@ func (t *Transport) Matched(id raft.ServerID) (index uint64, lastContact time.Du
 	t.mu.Lock()
 	p := t.mu.peers[id]
 	t.mu.Unlock()
-	term := t.leads.Load()
+	term := t.ledTerm.Load()
 	if p == nil || term == 0 {
 		return 0, 0, false
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	g := &p.mu.progress
-	if g.term != term || g.heard.IsZero() {
+	if g.term != term || g.lastContact.IsZero() {
 		return 0, 0, false
 	}
-	return g.match, time.Since(g.heard), true
+	return g.match, time.Since(g.lastContact), true
 }
 
-// Level gives the feature level that a server claimed when it was last dialled, 0 if it never was.
+// Level returns the feature level that a server claimed when it was last dialled, or 0 if it never
+// was.
 func (t *Transport) Level(id raft.ServerID) uint32 {
 	t.mu.Lock()
 	p := t.mu.peers[id]
@@ -156,15 +165,16 @@ func (t *Transport) Level(id raft.ServerID) uint32 {
 	return p.mu.level
 }
 
-// NotifyCommit tells the followers that entries up to commit are committed, without waiting for the next entry or for raft's
-// CommitTimeout. It never blocks; commit notices that follow each other closely merge.
+// NotifyCommit tells the followers that entries up to commit are committed, without waiting for the
+// next entry or for raft's CommitTimeout. It never blocks; commit notices that follow each other
+// closely merge.
 func (t *Transport) NotifyCommit(commit uint64) {
 	for {
-		old := t.commit.Load()
+		old := t.commitIndex.Load()
 		if old >= commit {
 			return
 		}
-		if t.commit.CompareAndSwap(old, commit) {
+		if t.commitIndex.CompareAndSwap(old, commit) {
 			break
 		}
 	}
@@ -176,37 +186,39 @@ func (t *Transport) NotifyCommit(commit uint64) {
 	}
 	t.mu.Unlock()
 	for _, p := range peers {
-		p.links[wire.Append].poke()
+		p.links[wire.Append].wakeWriter()
 		p.mu.Lock()
 		p.rememberCommitted()
 		p.mu.Unlock()
 	}
 }
 
-// poke makes the writer of the open stream look for something to write.
-func (l *link) poke() {
+// wakeWriter makes the writer of the link's open stream check whether a commit notice is due.
+func (l *link) wakeWriter() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.mu.s != nil {
-		signal(l.mu.s.wake)
+	if l.mu.stream != nil {
+		life.Wake(l.mu.stream.wakeWriter)
 	}
 }
 
-// commitNoticeOf gives the commit index to tell a peer, and reports whether there is one above what it was told.
+// commitIndexToSend returns the commit index for a commit notice to a peer, and reports whether it
+// is above the index sent last.
 //
-// The bound is what makes a commit notice safe: a follower commits up to min(LeaderCommitIndex, its own last index), and beyond
-// the last entry of this very term that it acknowledged its log may hold entries of a deposed leader.
-func commitNoticeOf(g *progress, commit, told uint64) (uint64, bool) {
-	c := min(commit, g.own)
-	return c, c > told
+// The bound makes a commit notice safe. A follower commits up to min(LeaderCommitIndex, its own
+// last index). Beyond the last entry of this term that it has acknowledged, its log may hold
+// entries of a deposed leader.
+func commitIndexToSend(g *progress, commit, sent uint64) (uint64, bool) {
+	c := min(commit, g.matchInTerm)
+	return c, c > sent
 }
 
-// composeCommitNotice adds a commit notice to what the append stream s is about to write, if there is something to tell. It runs at the
-// moment of writing, so that one notice serves all commits since the last one, and none is sent when an append says the
-// same.
-func (p *peer) composeCommitNotice(s *Stream, b []byte) []byte {
+// appendCommitNotice adds a commit notice to b, which the append stream s is about to write, if the
+// peer can be told a higher commit index. It runs at the moment of writing. So one notice serves
+// all commits since the last notice, and none is sent if an append carries the same index.
+func (p *peer) appendCommitNotice(s *Stream, b []byte) []byte {
 	t := p.t
-	term := t.leads.Load()
+	term := t.ledTerm.Load()
 	if term == 0 {
 		return b
 	}
@@ -216,20 +228,20 @@ func (p *peer) composeCommitNotice(s *Stream, b []byte) []byte {
 	if g.term != term {
 		return b
 	}
-	c, ok := commitNoticeOf(g, t.commit.Load(), s.told.Load())
+	c, ok := commitIndexToSend(g, t.commitIndex.Load(), s.sentCommitIndex.Load())
 	if !ok {
 		return b
 	}
 	if v := t.raft(); v != nil && (v.State() != raft.Leader || v.CurrentTerm() != term) {
 		return b
 	}
-	s.told.Store(c)
+	s.sentCommitIndex.Store(c)
 	start := len(b)
 	b = wire.BeginFrame(b, wire.TypeCommitNotice, 0)
 	b = wire.AppendAppendEntries(b, &raft.AppendEntriesRequest{
 		RPCHeader:         g.header,
 		Term:              term,
-		PrevLogEntry:      g.own,
+		PrevLogEntry:      g.matchInTerm,
 		PrevLogTerm:       term,
 		LeaderCommitIndex: c,
 	})

@@ -4,5 +4,5 @@ package transport
 
 import "net"
 
-// crowded is only for systems that limit descriptors.
-func crowded(net.Conn) bool { return false }
+// isLowOnDescriptors always reports false, because this system does not limit file descriptors.
+func isLowOnDescriptors(net.Conn) bool { return false }

@@ -7,10 +7,12 @@ import (
 	"syscall"
 )
 
-// crowded reports whether the process has so few file descriptors left that they are for members, files and people.
+// isLowOnDescriptors reports whether the process has so few file descriptors left that they are
+// reserved for members, files and operators.
 //
-// The system gives the lowest number that is free. So that of a new connection tells how many are taken, whoever took them.
-func crowded(conn net.Conn) bool {
+// The system always assigns the lowest free number. So the descriptor of a new connection shows how
+// many are in use, by any part of the process.
+func isLowOnDescriptors(conn net.Conn) bool {
 	var limit syscall.Rlimit
 	c, ok := conn.(syscall.Conn)
 	if !ok || syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) != nil {
@@ -24,5 +26,5 @@ func crowded(conn net.Conn) bool {
 	if raw.Control(func(fd uintptr) { taken = uint64(fd) }) != nil {
 		return false
 	}
-	return taken >= most-min(most/4, keptDescriptors)
+	return taken >= most-min(most/4, reservedDescriptors)
 }

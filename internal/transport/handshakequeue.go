@@ -7,176 +7,191 @@ import (
 	"sync"
 )
 
-// handshakeQueue bounds how many TLS handshakes run at a time. When thousands of clients come back at once, all their handshakes
-// together would end at the same time, and too late. A handshake that has a slot keeps it, because half a handshake is wasted work.
-// Waiting hosts are served in turn, and the connections of one host in order.
+// handshakeQueue bounds how many TLS handshakes run at a time. If thousands of clients reconnected
+// and all their handshakes ran together, all would finish at the same time, and too late. A
+// handshake that has a slot keeps it, because half a handshake is wasted work. Waiting hosts are
+// served in turn, and the connections of one host in order.
 //
-// A host gets no more slots than are free. So one host has at most half of them, and there is always a slot for another host. Members
-// come first, because without them the cell cannot answer anybody.
+// A host gets no more slots than are free. So one host has at most half of them, and there is
+// always a slot for another host. Members come first, because without them the cell cannot answer
+// anybody.
 //
-// A handshake mostly waits for the other side, and computes for half a millisecond. If hundreds computed at once, raft's goroutines
-// would wait behind them for longer than a heartbeat may take, and the cell would elect again and again. So only a few compute at a time.
+// A handshake mostly waits for the other side, and computes for half a millisecond. If hundreds
+// computed at once, raft's goroutines would wait behind them for longer than a heartbeat may take,
+// and the cell would hold one election after another. So only a few compute at a time.
 type handshakeQueue struct {
-	computing chan struct{} // holds an element for each handshake that computes
+	cpuSlots chan struct{} // semaphore for the handshakes that use the CPU
 
-	mu      sync.Mutex
-	free    int                  // slots; members may make it negative
-	taken   map[string]int       // by host
-	members map[string]bool      // hosts of members
-	lines   map[string][]*queued // by host, in the order in which they came
-	hosts   []string             // the keys of lines, in the order of their turns
-	all     int                  // callers in lines
+	mu           sync.Mutex
+	freeSlots    int                           // free slots; members may make the number negative
+	slotsByHost  map[string]int                // slots in use, by host
+	memberHosts  map[string]bool               // hosts on which members run
+	waiters      map[string][]*handshakeWaiter // waiting connections by host, in order of arrival
+	waitingHosts []string                      // hosts with waiting connections, in round-robin order
+	numWaiters   int                           // number of waiting connections of all hosts
 }
 
-// queued is a connection that waits for a slot.
-type queued struct {
-	turn chan bool // cap 1; false: there is no room to wait either
+// handshakeWaiter is a connection that waits for a handshake slot.
+type handshakeWaiter struct {
+	granted chan bool // receives true with a slot, or false if the queue is full; capacity 1
 }
 
 func newHandshakeQueue(slots int) *handshakeQueue {
 	return &handshakeQueue{
-		computing: make(chan struct{}, computeEach*runtime.GOMAXPROCS(0)),
-		free:      slots, taken: make(map[string]int), members: make(map[string]bool), lines: make(map[string][]*queued),
+		cpuSlots:    make(chan struct{}, handshakesPerCPU*runtime.GOMAXPROCS(0)),
+		freeSlots:   slots,
+		slotsByHost: make(map[string]int),
+		memberHosts: make(map[string]bool),
+		waiters:     make(map[string][]*handshakeWaiter),
 	}
 }
 
-// know notes a host as that of a member: this node has dialled one there, or one has come from there and proved it.
-func (r *handshakeQueue) know(host string) {
+// addMemberHost records that a member runs on host: this node has dialled a member there, or a
+// member from there has proved its identity.
+func (r *handshakeQueue) addMemberHost(host string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.members) == memberHandshakes { // they have moved again and again
-		clear(r.members)
+	// So many hosts mean that members have moved often, and most entries are stale.
+	if len(r.memberHosts) == extraMemberHandshakes {
+		clear(r.memberHosts)
 	}
-	r.members[host] = true
+	r.memberHosts[host] = true
 }
 
-// knows reports whether a host is that of a member.
-func (r *handshakeQueue) knows(host string) bool {
+// isMemberHost reports whether a member is known to run on host.
+func (r *handshakeQueue) isMemberHost(host string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.members[host]
+	return r.memberHosts[host]
 }
 
-// enter waits for a slot, until stop is closed. It reports whether there was one; leave gives it back. If there is no room to wait, the
-// last of the host that has the most in line has to go.
-func (r *handshakeQueue) enter(host string, full bool, stop <-chan struct{}) bool {
+// acquire waits for a slot until stop is closed, and reports whether it got one. release gives the
+// slot back. If the queue is too long or full is set, the newest connection of the host with the
+// most waiting connections is refused.
+func (r *handshakeQueue) acquire(host string, full bool, stop <-chan struct{}) bool {
 	r.mu.Lock()
-	if r.members[host] && r.free > -memberHandshakes {
-		r.take(host)
+	if r.memberHosts[host] && r.freeSlots > -extraMemberHandshakes {
+		r.takeSlot(host)
 		r.mu.Unlock()
 		return true
 	}
-	c := &queued{make(chan bool, 1)}
-	if r.lines[host] == nil {
-		r.hosts = append(r.hosts, host)
+	c := &handshakeWaiter{make(chan bool, 1)}
+	if r.waiters[host] == nil {
+		r.waitingHosts = append(r.waitingHosts, host)
 	}
-	r.lines[host] = append(r.lines[host], c)
-	r.all++
-	r.serve()
-	if r.all > 0 && (full || r.all > maxWaiting) {
-		r.dismiss(host)
+	r.waiters[host] = append(r.waiters[host], c)
+	r.numWaiters++
+	r.grantSlots()
+	if r.numWaiters > 0 && (full || r.numWaiters > maxQueuedHandshakes) {
+		r.refuseNewest(host)
 	}
 	r.mu.Unlock()
 	select {
-	case ok := <-c.turn:
+	case ok := <-c.granted:
 		return ok
 	case <-stop:
 		return false
 	}
 }
 
-// leave gives a slot back.
-func (r *handshakeQueue) leave(host string) {
+// release gives a handshake slot back.
+func (r *handshakeQueue) release(host string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.free++
-	if r.taken[host]--; r.taken[host] == 0 {
-		delete(r.taken, host)
+	r.freeSlots++
+	r.slotsByHost[host]--
+	if r.slotsByHost[host] == 0 {
+		delete(r.slotsByHost, host)
 	}
-	r.serve()
+	r.grantSlots()
 }
 
-// take is called with mu held.
-func (r *handshakeQueue) take(host string) {
-	r.free--
-	r.taken[host]++
+// takeSlot counts one more slot as used by host. The caller holds r.mu.
+func (r *handshakeQueue) takeSlot(host string) {
+	r.freeSlots--
+	r.slotsByHost[host]++
 }
 
-// serve gives the free slots to those whose turn it is. Who is passed over has a slot, so those are few. Called with mu held.
-func (r *handshakeQueue) serve() {
-	for passed := 0; r.free > 0 && passed < len(r.hosts); {
-		host := r.hosts[0]
-		r.hosts = r.hosts[1:]
-		if r.taken[host] >= r.free {
-			r.hosts = append(r.hosts, host)
-			passed++
+// grantSlots gives the free slots to the waiting hosts in turn. It skips only hosts that have a
+// slot already, so it skips few. The caller holds r.mu.
+func (r *handshakeQueue) grantSlots() {
+	for skipped := 0; r.freeSlots > 0 && skipped < len(r.waitingHosts); {
+		host := r.waitingHosts[0]
+		r.waitingHosts = r.waitingHosts[1:]
+		if r.slotsByHost[host] >= r.freeSlots {
+			r.waitingHosts = append(r.waitingHosts, host)
+			skipped++
 			continue
 		}
-		r.take(host)
-		line := r.lines[host]
-		line[0].turn <- true
-		r.all--
-		if r.lines[host] = line[1:]; len(line) > 1 {
-			r.hosts = append(r.hosts, host)
+		r.takeSlot(host)
+		queue := r.waiters[host]
+		queue[0].granted <- true
+		r.numWaiters--
+		r.waiters[host] = queue[1:]
+		if len(queue) > 1 {
+			r.waitingHosts = append(r.waitingHosts, host)
 		} else {
-			delete(r.lines, host)
+			delete(r.waiters, host)
 		}
 	}
 }
 
-// dismiss sends the last one away of the host that has the most in line, which is that of the newcomer if others have no more. Called
-// with mu held.
-func (r *handshakeQueue) dismiss(newcomer string) {
-	most := newcomer
-	for host, line := range r.lines {
-		if len(line) > len(r.lines[most]) {
-			most = host
+// refuseNewest refuses the newest waiting connection of the host with the most waiting connections.
+// In a tie that is the host newcomer. The caller holds r.mu.
+func (r *handshakeQueue) refuseNewest(newcomer string) {
+	busiest := newcomer
+	for host, queue := range r.waiters {
+		if len(queue) > len(r.waiters[busiest]) {
+			busiest = host
 		}
 	}
-	line := r.lines[most]
-	last := len(line) - 1
-	line[last].turn <- false
-	r.all--
-	if r.lines[most] = line[:last]; last == 0 {
-		delete(r.lines, most)
-		r.hosts = slices.DeleteFunc(r.hosts, func(host string) bool { return host == most })
+	queue := r.waiters[busiest]
+	last := len(queue) - 1
+	queue[last].granted <- false
+	r.numWaiters--
+	r.waiters[busiest] = queue[:last]
+	if last == 0 {
+		delete(r.waiters, busiest)
+		r.waitingHosts = slices.DeleteFunc(r.waitingHosts, func(host string) bool { return host == busiest })
 	}
 }
 
-// opened is a connection of which the first byte was read.
-type opened struct {
+// handshakeConn is an accepted connection during its handshake. It replays the first byte, which
+// was read already, and gives up its CPU slot while it reads or writes.
+type handshakeConn struct {
 	net.Conn
-	first     []byte        // what of it is still to be given
-	computing chan struct{} // during a handshake that must wait for its time to compute: see handshakeQueue
+	readAhead []byte        // the bytes that were read ahead and are still to be replayed
+	cpuSlots  chan struct{} // handshakeQueue.cpuSlots during a throttled handshake, else nil
 }
 
-func (o *opened) Read(p []byte) (int, error) {
-	if len(o.first) > 0 && len(p) > 0 {
-		n := copy(p, o.first)
-		o.first = o.first[n:]
+func (o *handshakeConn) Read(p []byte) (int, error) {
+	if len(o.readAhead) > 0 && len(p) > 0 {
+		n := copy(p, o.readAhead)
+		o.readAhead = o.readAhead[n:]
 		return n, nil
 	}
-	defer o.rest()()
+	defer o.releaseCPU()()
 	return o.Conn.Read(p)
 }
 
-func (o *opened) Write(p []byte) (int, error) {
-	defer o.rest()()
+func (o *handshakeConn) Write(p []byte) (int, error) {
+	defer o.releaseCPU()()
 	return o.Conn.Write(p)
 }
 
-// rest lets another handshake compute while the connection may wait for the other side.
-func (o *opened) rest() (end func()) {
-	if o.computing == nil {
+// releaseCPU lets another handshake compute while this one may wait for the network. The returned
+// function takes a CPU slot again.
+func (o *handshakeConn) releaseCPU() (reacquire func()) {
+	if o.cpuSlots == nil {
 		return func() {}
 	}
-	<-o.computing
-	return o.resume
+	<-o.cpuSlots
+	return o.acquireCPU
 }
 
-// resume waits until this handshake may compute, and then yields. Go runs a woken goroutine next, so without the yield one handshake
-// would follow the other while raft waits.
-func (o *opened) resume() {
-	o.computing <- struct{}{}
+// acquireCPU waits until this handshake may compute, and then yields. Go runs a woken goroutine
+// next, so without the yield one handshake would follow the other while raft waits.
+func (o *handshakeConn) acquireCPU() {
+	o.cpuSlots <- struct{}{}
 	runtime.Gosched()
 }

@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 )
 
-// Connections get their handshakes in the order in which they came, and nobody is sent away for somebody else. One host leaves room
-// for others, and members do not wait.
+// Connections get their handshakes in the order in which they came, and nobody is sent away for
+// somebody else. One host leaves room for others, and members do not wait.
 func TestHandshakeQueue(t *testing.T) {
 	for name, c := range map[string]struct {
 		come  string // hosts, in order; m is that of a member
@@ -25,7 +25,7 @@ func TestHandshakeQueue(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newHandshakeQueue(4)
-				r.know("m")
+				r.addMemberHost("m")
 				stop := make(chan struct{})
 				defer close(stop)
 				got := make(chan string, 10)
@@ -34,14 +34,14 @@ func TestHandshakeQueue(t *testing.T) {
 					count[host]++
 					who := fmt.Sprint(host, count[host])
 					go func() {
-						if r.enter(host, false, stop) {
+						if r.acquire(host, false, stop) {
 							got <- who
 						}
 					}()
 					synctest.Wait()
 				}
 				for _, host := range strings.Fields(c.leave) {
-					r.leave(host)
+					r.release(host)
 					synctest.Wait()
 				}
 				close(got)
@@ -63,20 +63,20 @@ func TestHandshakeQueueIsFull(t *testing.T) {
 		r := newHandshakeQueue(1)
 		stop := make(chan struct{})
 		defer close(stop)
-		if !r.enter("a", false, stop) {
+		if !r.acquire("a", false, stop) {
 			t.Fatal("no slot")
 		}
 		sent := make(chan string, 4)
 		for _, host := range []string{"a", "a", "b"} {
 			go func() {
-				if !r.enter(host, host == "b", stop) {
+				if !r.acquire(host, host == "b", stop) {
 					sent <- host
 				}
 			}()
 			synctest.Wait()
 		}
-		if len(sent) != 1 || <-sent != "a" || r.all != 2 {
-			t.Errorf("%d wait", r.all)
+		if len(sent) != 1 || <-sent != "a" || r.numWaiters != 2 {
+			t.Errorf("%d wait", r.numWaiters)
 		}
 	})
 }

@@ -22,7 +22,7 @@ const maxLifelines = maxClients
 
 // LifelinesUnsupported returns why this transport can carry no lifelines, or nil.
 func (t *Transport) LifelinesUnsupported() error {
-	switch t.c.Network.(type) {
+	switch t.cfg.Network.(type) {
 	case TCP:
 		return lifeline.Supported()
 	case lifeline.Network:
@@ -36,7 +36,7 @@ func (t *Transport) socketOf(raw net.Conn) (lifeline.Socket, error) {
 	if err := t.LifelinesUnsupported(); err != nil {
 		return nil, err
 	}
-	if model, ok := t.c.Network.(lifeline.Network); ok {
+	if model, ok := t.cfg.Network.(lifeline.Network); ok {
 		return model.SocketOf(raw)
 	}
 	return lifeline.KernelSocket(raw)
@@ -46,8 +46,8 @@ func (t *Transport) socketOf(raw net.Conn) (lifeline.Socket, error) {
 // connection: only its holder may.
 func (t *Transport) DialLifeline(ctx context.Context, to lifeline.Member) (lifeline.Conn, error) {
 	addrs := []string{to.Addr}
-	if t.c.Resolve != nil {
-		addrs = t.c.Resolve(raft.ServerID(to.Server), raft.ServerAddress(to.Addr))
+	if t.cfg.Resolve != nil {
+		addrs = t.cfg.Resolve(raft.ServerID(to.Server), raft.ServerAddress(to.Addr))
 	}
 	var first error
 	for _, addr := range addrs {
@@ -66,9 +66,9 @@ func (t *Transport) DialLifeline(ctx context.Context, to lifeline.Member) (lifel
 }
 
 func (t *Transport) dialLifelineAt(ctx context.Context, addr string, to lifeline.Member) (lifeline.Conn, error) {
-	t.c.Gate.Wait()
-	dial := t.c.Network.Dial
-	if _, ok := t.c.Network.(TCP); ok {
+	t.cfg.Gate.Wait()
+	dial := t.cfg.Network.Dial
+	if _, ok := t.cfg.Network.(TCP); ok {
 		dial = dialPlainTCP
 	}
 	raw, err := t.dialWith(ctx, addr, dial)
@@ -80,13 +80,13 @@ func (t *Transport) dialLifelineAt(ctx context.Context, addr string, to lifeline
 		_ = raw.Close()
 		return lifeline.Conn{}, err
 	}
-	s, err := t.greet(ctx, raw, &wire.Hello{
+	s, err := t.handshakeAsDialler(ctx, raw, &wire.Hello{
 		Purpose: wire.Lifeline,
 		Cell:    to.Cell,
 		Server:  string(t.Server()),
-		ID:      t.c.ID,
+		ID:      t.cfg.ID,
 		To:      to.Server,
-		Level:   t.c.Level,
+		Level:   t.cfg.Level,
 	})
 	if err != nil {
 		_ = raw.Close()
@@ -114,9 +114,9 @@ func explainRefusal(err error) error {
 	return err
 }
 
-// judgeClientLifeline is judge for the lifeline of a dialled client, which knows the cell's id by then.
-func (t *Transport) judgeClientLifeline(h *wire.Hello, from PeerInfo) error {
-	if err := t.judgeClient(from); err != nil {
+// checkClientLifelineHello is judge for the lifeline of a dialled client, which knows the cell's id by then.
+func (t *Transport) checkClientLifelineHello(h *wire.Hello, from PeerInfo) error {
+	if err := t.checkClientHello(from); err != nil {
 		return err
 	}
 	if cell := t.CellID(); h.Cell != cell {
@@ -127,17 +127,17 @@ func (t *Transport) judgeClientLifeline(h *wire.Hello, from PeerInfo) error {
 
 // acceptLifeline welcomes a lifeline that judge has let in, and hands it to Config.Lifeline.
 func (t *Transport) acceptLifeline(raw, conn net.Conn, from PeerInfo) error {
-	if t.c.Lifeline == nil {
+	if t.cfg.Lifeline == nil {
 		return t.refuse(conn, fmt.Errorf("%w: %s", ErrNoHandler, wire.Lifeline))
 	}
 	socket, err := t.socketOf(raw)
 	if err != nil {
 		return t.refuse(conn, fmt.Errorf("%w: %v", fault.ErrConflict, err))
 	}
-	places := t.accepted
+	places := t.nodeSlots
 	if from.ID == "" {
-		places = t.lifelinePlaces
-		if crowded(raw) {
+		places = t.lifelineSlots
+		if isLowOnDescriptors(raw) {
 			return t.refuse(conn, fmt.Errorf("%w: too many open files", fault.ErrOverloaded))
 		}
 	}
@@ -146,12 +146,12 @@ func (t *Transport) acceptLifeline(raw, conn net.Conn, from PeerInfo) error {
 	default:
 		return t.refuse(conn, fmt.Errorf("%w: %d lifelines are open", fault.ErrOverloaded, cap(places)))
 	}
-	err = errors.Join(t.greetBack(conn, nil), raw.SetDeadline(time.Time{}))
+	err = errors.Join(t.writeWelcome(conn, nil), raw.SetDeadline(time.Time{}))
 	// In a new goroutine: the handshake has grown the stack of this one, and there may be thousands.
 	if err == nil && !t.TryGo(func() {
 		defer func() { <-places }()
-		defer t.drop(raw)
-		t.c.Lifeline(t.ctx, from, lifeline.Conn{Stream: conn, Socket: socket})
+		defer t.closeConn(raw)
+		t.cfg.Lifeline(t.ctx, from, lifeline.Conn{Stream: conn, Socket: socket})
 	}) {
 		err = fault.ErrClosed
 	}

@@ -15,12 +15,12 @@ func TestMissing(t *testing.T) {
 	x := newTestTransport(t, net, "n1", nil)
 	y := newTestTransport(t, net, "n2", nil)
 	x.SetPeers([]raft.Server{
-		{ID: x.c.Server, Address: x.LocalAddr()}, {ID: y.c.Server, Address: y.LocalAddr()}, {ID: "n3.a", Address: "n3:1"}, {ID: "n4.a", Address: "n4:1"},
+		{ID: x.cfg.Server, Address: x.LocalAddr()}, {ID: y.cfg.Server, Address: y.LocalAddr()}, {ID: "n3.a", Address: "n3:1"}, {ID: "n4.a", Address: "n4:1"},
 	})
 	if err := x.Missing(); err != nil {
 		t.Errorf("before anybody was asked: %v", err)
 	}
-	for id, addr := range map[raft.ServerID]raft.ServerAddress{y.c.Server: y.LocalAddr(), "n3.a": "n3:1", "n5.a": "n5:1"} {
+	for id, addr := range map[raft.ServerID]raft.ServerAddress{y.cfg.Server: y.LocalAddr(), "n3.a": "n3:1", "n5.a": "n5:1"} {
 		// Whether it votes does not matter: what counts is that it was asked.
 		_ = x.RequestVote(id, addr, &raft.RequestVoteRequest{RPCHeader: headerOf(x), Term: 1}, &raft.RequestVoteResponse{})
 	}

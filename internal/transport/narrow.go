@@ -9,94 +9,105 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// A way may pass what is small and lose the rest, as a tunnel does whose packets are smaller than both ends believe. Then a leader's
-// heartbeats arrive and are answered, and its entries never do.
+// A route may pass small packets and lose large ones, as a tunnel does whose MTU is smaller than
+// both ends believe. Such a route is called narrow here. A leader's heartbeats then arrive and are
+// answered, but its entries never arrive.
 
-// carriesAfter is how many times its time-out an append stream lasts if anything gets through on it: who hears nothing ends it after one.
-const carriesAfter = 2
+// workingStreamTimeouts is the age, in stream timeouts, that a stream reaches only if data gets
+// through. A side that receives nothing ends the stream after one timeout.
+const workingStreamTimeouts = 2
 
 const (
-	lossesMax   = 3               // streams in a row that break soon after they were open, and with them questions without an answer
-	narrowLasts = 5 * time.Minute // until a line is tried again on which something was lost
+	// maxBrokenStreams is how many streams in a row may break early, with calls pending, before
+	// their route counts as narrow.
+	maxBrokenStreams = 3
+	// narrowRetryDelay is how long a route that loses large packets is avoided.
+	narrowRetryDelay = 5 * time.Minute
 )
 
-var errNarrow = errors.New("short messages arrive, and long ones are lost; check the MTU, and firewalls that drop large packets")
+var errLargePacketsLost = errors.New(
+	"short messages arrive, and long ones are lost; check the MTU, and firewalls that drop large packets")
 
-// carriesAge returns the age that a stream reaches only if something gets through on it.
-func (t *Transport) carriesAge(p purpose) time.Duration {
+// minWorkingAge returns the age that a stream reaches only if data gets through on it.
+func (t *Transport) minWorkingAge(p purpose) time.Duration {
 	if p == wire.Snapshot {
-		return snapshotSilence + carriesAfter*t.streamTimeout
+		return maxSnapshotSilence + workingStreamTimeouts*t.streamTimeout
 	}
-	return carriesAfter * t.streamTimeout
+	return workingStreamTimeouts * t.streamTimeout
 }
 
-// carries reports whether the link has an open stream, and whether its age shows that data moves.
-func (l *link) carries() (open, moves bool) {
+// streamHealth reports whether the link has an open stream, and whether the stream's age shows that
+// data gets through.
+func (l *link) streamHealth() (open, works bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.mu.s != nil, l.mu.s != nil && l.mu.s.age() > l.t.carriesAge(l.purpose)
+	return l.mu.stream != nil, l.mu.stream != nil && l.mu.stream.age() > l.t.minWorkingAge(l.purpose)
 }
 
 // beginSnapshot notes that a snapshot waits for the peer.
 func (p *peer) beginSnapshot(args *raft.InstallSnapshotRequest) {
-	p.sends(&raft.AppendEntriesRequest{RPCHeader: args.RPCHeader, Term: args.Term})
+	p.recordSend(&raft.AppendEntriesRequest{RPCHeader: args.RPCHeader, Term: args.Term})
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.progress.needsSnapshot = true
 }
 
-// endSnapshot notes how the sending of a snapshot ended. Only a stream that broke early counts
-// against the line. A refusal, or a snapshot that this node could not read, does not.
+// endSnapshot records how the sending of a snapshot ended. Only a stream that broke early counts
+// against the route. A refusal, or a snapshot that this node could not read, does not.
 func (p *peer) endSnapshot(s *Stream, err error) {
 	var refused *RemoteError
 	broke := err != nil && !errors.As(err, &refused) && s.ctx.Err() != nil
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	g := &p.mu.progress
-	g.snapshotLost = broke && s.age() <= p.t.carriesAge(wire.Snapshot)
+	g.snapshotLost = broke && s.age() <= p.t.minWorkingAge(wire.Snapshot)
 	if !g.snapshotLost {
-		g.owed = time.Time{}
+		g.pendingSince = time.Time{}
 	}
 }
 
-// judge notes how a stream ended. If again and again none lasts on which something is asked, though each could be opened, then what is large
-// is lost on this way, and another one may do. Called with l.mu held.
-func (l *link) judge(s *Stream, lived time.Duration) {
+// recordStreamEnd counts streams that opened and then broke early with calls pending. After
+// maxBrokenStreams of them in a row, the route probably drops large packets, so the peer tries
+// another route. The caller holds l.mu.
+func (l *link) recordStreamEnd(s *Stream, lived time.Duration) {
 	switch {
-	case errors.Is(s.Reason(), errSnapshotDone), lived > l.t.carriesAge(l.purpose):
-		l.mu.losses = 0
+	case errors.Is(s.Reason(), errSnapshotDone), lived > l.t.minWorkingAge(l.purpose):
+		l.mu.brokenStreams = 0
 		if l.purpose == wire.Append {
-			l.p.carried()
+			l.p.resetPendingSince()
 		}
-	case s.deserted:
-		l.mu.losses++
+	case s.endedWithPendingCalls:
+		l.mu.brokenStreams++
 	}
-	if l.mu.losses == lossesMax {
-		l.mu.losses = 0
-		l.p.narrow(s.by != "")
+	if l.mu.brokenStreams == maxBrokenStreams {
+		l.mu.brokenStreams = 0
+		l.p.markNarrow(s.relayedBy != "")
 	}
 }
 
-// narrow notes that what is large is lost on the line to the peer, or on the way around it.
-func (p *peer) narrow(relayed bool) {
+// markNarrow records that the direct route to the peer loses large packets. If relayed is set, the
+// relay's route loses them, so the direct route is tried again.
+func (p *peer) markNarrow(relayed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	l, now := &p.mu.line, time.Now()
+	l, now := &p.mu.route, time.Now()
 	switch {
 	case relayed:
-		l.fault, l.notBefore = nil, time.Time{}
-	case p.t.leads.Load() != 0 && now.Sub(p.mu.progress.heard) > p.t.streamTimeout:
-		// It does not answer what is short either, so it is busy, or gone.
+		l.err, l.avoidUntil = nil, time.Time{}
+	case p.t.ledTerm.Load() != 0 && now.Sub(p.mu.progress.lastContact) > p.t.streamTimeout:
+		// The peer does not answer heartbeats either, so it is busy or gone, and the route is not
+		// to blame.
 	default:
-		l.fault, l.at, l.notBefore = errNarrow, now, now.Add(narrowLasts)
+		l.err, l.failedAt, l.avoidUntil = errLargePacketsLost, now, now.Add(narrowRetryDelay)
 	}
 }
 
-// errRests means that this node has given up leadership a moment ago.
-var errRests = errors.New("leadership was given up")
+// errResting means that this node gave up leadership a moment ago, and does not try to lead yet.
+var errResting = errors.New("leadership was given up")
 
-// Blocked tells for how long a server has answered heartbeats, while entries or a snapshot waited for it and no part of any arrived. However slow its line or
-// its disk is, 0 is the answer as long as something moves.
+// Blocked returns for how long a server has answered heartbeats while no part of the entries or the
+// snapshot for it has arrived. It returns 0 as long as any data gets through, however slow the
+// server's line or disk is.
 func (t *Transport) Blocked(id raft.ServerID) time.Duration {
 	t.mu.Lock()
 	p := t.mu.peers[id]
@@ -104,37 +115,40 @@ func (t *Transport) Blocked(id raft.ServerID) time.Duration {
 	if p == nil {
 		return 0
 	}
-	_, carries := p.links[wire.Append].carries()
-	sendsSnapshot, snapshotMoves := p.links[wire.Snapshot].carries()
+	_, works := p.links[wire.Append].streamHealth()
+	sendsSnapshot, snapshotWorks := p.links[wire.Snapshot].streamHealth()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	g := &p.mu.progress
 	if g.needsSnapshot {
-		// Nothing tells whether a young stream carries, so it is trusted unless the last one was lost.
-		carries = snapshotMoves || sendsSnapshot && !g.snapshotLost
+		// It is not known yet whether a young stream works, so trust it unless the last one was
+		// lost.
+		works = snapshotWorks || sendsSnapshot && !g.snapshotLost
 	}
-	if carries || g.owed.IsZero() || g.term != t.leads.Load() || time.Since(g.heard) > t.streamTimeout {
+	if works || g.pendingSince.IsZero() || g.term != t.ledTerm.Load() || time.Since(g.lastContact) > t.streamTimeout {
 		return 0
 	}
-	return time.Since(g.owed)
+	return time.Since(g.pendingSince)
 }
 
-// carried notes that entries were on their way to the peer until now.
-func (p *peer) carried() {
+// resetPendingSince restarts the count of how long entries have waited for the peer, because data
+// has been getting through until now.
+func (p *peer) resetPendingSince() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if g := &p.mu.progress; !g.owed.IsZero() {
-		g.owed = time.Now()
+	if g := &p.mu.progress; !g.pendingSince.IsZero() {
+		g.pendingSince = time.Now()
 	}
 }
 
-// Rest has this node neither lead nor stand for election for a while. It goes on to vote, and to follow.
+// Rest keeps this node from leading and from standing for election for the duration d. The node
+// still votes and follows.
 func (t *Transport) Rest(d time.Duration) {
 	until := time.Now().Add(d)
-	t.rest.Store(&until)
+	t.restUntil.Store(&until)
 }
 
-func (t *Transport) rests() bool {
-	until := t.rest.Load()
+func (t *Transport) isResting() bool {
+	until := t.restUntil.Load()
 	return until != nil && time.Now().Before(*until)
 }

@@ -27,13 +27,13 @@ func TestRestingNodeAsksForNoVotes(t *testing.T) {
 		}
 		a.Rest(time.Minute)
 		for name, f := range ask {
-			if err := f(); !errors.Is(err, errRests) {
+			if err := f(); !errors.Is(err, errResting) {
 				t.Errorf("%s while it rests: %v", name, err)
 			}
 		}
 		time.Sleep(time.Minute)
 		for name, f := range ask {
-			if err := f(); errors.Is(err, errRests) {
+			if err := f(); errors.Is(err, errResting) {
 				t.Errorf("%s later: %v", name, err)
 			}
 		}

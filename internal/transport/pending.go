@@ -8,47 +8,51 @@ import (
 	"time"
 )
 
-// pendingConns holds connections whose other end has nothing to lose by staying: those that have not said who they are, and those
-// that only ask a question. Its places are few. Whoever comes when all are taken gets one all the same: the oldest
-// connection of the host that has the most is closed. So whoever holds many drives out its own, and who has something to say
-// says it and goes.
+// pendingConns bounds connections that cost their other end nothing to keep open: those that have
+// sent nothing yet, and those that only ask a question. It has few slots. If all are taken, a new
+// connection still gets one, because the oldest connection of the host with the most connections is
+// closed. So a host that holds many connections evicts its own, and a peer that finishes quickly is
+// not affected.
 type pendingConns struct {
-	places chan struct{} // one for each goroutine that serves a pending connection
-	mu     struct {
+	slots chan struct{} // semaphore for the goroutines that serve pending connections
+	mu    struct {
 		sync.Mutex
-		conns []pendingConn // in the order in which they came
+		conns []pendingConn // in order of arrival
 	}
 }
 
 type pendingConn struct {
-	conn net.Conn
-	host string
-	came time.Time
+	conn      net.Conn
+	host      string
+	arrivedAt time.Time
 }
 
-// pendingTime is for how long each may stay at least: a machine that is busy needs a moment to hear what was said.
-const pendingTime = 50 * time.Millisecond
+// evictionGrace is how long a pending connection is safe from eviction. A busy machine needs a
+// moment to read what has arrived.
+const evictionGrace = 50 * time.Millisecond
 
-func newPendingConns(size int) *pendingConns { return &pendingConns{places: make(chan struct{}, size)} }
+func newPendingConns(size int) *pendingConns { return &pendingConns{slots: make(chan struct{}, size)} }
 
-// enter gives conn a place, and waits for it until stop is closed. It reports whether there was one; leave gives it back.
-func (l *pendingConns) enter(conn net.Conn, stop <-chan struct{}) bool {
+// acquire waits for a slot for conn until stop is closed, and reports whether it got one. release
+// gives the slot back.
+func (l *pendingConns) acquire(conn net.Conn, stop <-chan struct{}) bool {
 	host := hostOf(conn.RemoteAddr())
 	for entered := false; !entered; {
 		select {
-		case l.places <- struct{}{}:
+		case l.slots <- struct{}{}:
 			entered = true
 			continue
 		default:
 		}
-		var early <-chan time.Time
+		var graceOver <-chan time.Time
 		if d := l.evict(host); d > 0 {
-			early = time.After(d)
+			graceOver = time.After(d)
 		}
-		select { // Who was closed notices at once.
-		case l.places <- struct{}{}:
+		// The goroutine of an evicted connection releases its slot at once.
+		select {
+		case l.slots <- struct{}{}:
 			entered = true
-		case <-early:
+		case <-graceOver:
 		case <-stop:
 			return false
 		}
@@ -59,16 +63,17 @@ func (l *pendingConns) enter(conn net.Conn, stop <-chan struct{}) bool {
 	return true
 }
 
-// leave gives back the place of conn. It stays open, unless it was closed to make room.
-func (l *pendingConns) leave(conn net.Conn) {
+// release gives back the slot of conn. It does not close conn.
+func (l *pendingConns) release(conn net.Conn) {
 	l.mu.Lock()
 	l.mu.conns = slices.DeleteFunc(l.mu.conns, func(v pendingConn) bool { return v.conn == conn })
 	l.mu.Unlock()
-	<-l.places
+	<-l.slots
 }
 
-// evict closes the oldest connection of the host that would have the most with one more from newcomer. If that has just come, it
-// gives the time until it may be closed.
+// evict closes the oldest connection of the host that has the most, counting one more for the host
+// newcomer. If that connection is younger than evictionGrace, evict closes nothing and returns the
+// time that is left.
 func (l *pendingConns) evict(newcomer string) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -80,7 +85,7 @@ func (l *pendingConns) evict(newcomer string) time.Duration {
 	}
 	for i, v := range l.mu.conns {
 		if counts[v.host] == most {
-			if d := pendingTime - time.Since(v.came); d > 0 {
+			if d := evictionGrace - time.Since(v.arrivedAt); d > 0 {
 				return d
 			}
 			l.mu.conns = slices.Delete(l.mu.conns, i, i+1)
@@ -91,7 +96,8 @@ func (l *pendingConns) evict(newcomer string) time.Duration {
 	return 0
 }
 
-// hostOf names whom an address belongs to: of IPv6 the network, because one host has as many addresses as it likes.
+// hostOf returns the host of an address. For IPv6 it returns the /64 network, because one host can
+// use any address in it.
 func hostOf(a net.Addr) string {
 	if a == nil {
 		return ""

@@ -42,16 +42,16 @@ func TestPendingMakesRoom(t *testing.T) {
 			come := strings.Fields(c.come)
 			for _, from := range come[:4] {
 				conns = append(conns, &fakeConn{from: from})
-				if !l.enter(conns[len(conns)-1], nil) {
+				if !l.acquire(conns[len(conns)-1], nil) {
 					t.Fatal("no place")
 				}
 			}
 			for i := range l.mu.conns {
-				l.mu.conns[i].came = time.Time{} // they have had their time to speak
+				l.mu.conns[i].arrivedAt = time.Time{} // they have had their time to speak
 			}
 			stop := make(chan struct{})
 			close(stop)
-			if l.enter(&fakeConn{from: come[4]}, stop) {
+			if l.acquire(&fakeConn{from: come[4]}, stop) {
 				t.Error("a place that nobody has left")
 			}
 			for i, x := range conns {
@@ -59,9 +59,9 @@ func TestPendingMakesRoom(t *testing.T) {
 					t.Errorf("%s closed: %v", x.from, x.closed)
 				}
 			}
-			l.leave(conns[c.out])
+			l.release(conns[c.out])
 			last := &fakeConn{from: come[4]}
-			if !l.enter(last, nil) {
+			if !l.acquire(last, nil) {
 				t.Error("no place after somebody has left")
 			}
 		})

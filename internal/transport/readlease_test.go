@@ -12,8 +12,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A vote waits for the read lease of who asks for it and for that of who is asked, a pre-vote for neither. Nothing is promised while
-// raft decides a vote, also when the candidate has given up.
+// A vote waits for the read lease of who asks for it and for that of who is asked, a pre-vote for
+// neither. Nothing is promised while raft decides a vote, also when the candidate has given up.
 func TestVotesWaitForReadLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, clock := memnet.New(), clock.Time()

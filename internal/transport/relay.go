@@ -14,161 +14,174 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/witness"
 )
 
-// The line between two members may break while both reach a third. Then the streams between them go through that one:
+// The route between two members may break while both reach a third member. Then the streams between
+// them go through that member, the relay:
 //
-//	peer.around       asks the other members for a relay, and greets the peer through it as ever
-//	  Stream.pass       there: carries the bytes to and fro, unread
-//	link.straighten   gives the relay up when the line is back
+//	peer.dialViaRelay      asks the other members to relay, then does the usual handshake
+//	  Stream.serveRelay      on the relay: copies the bytes both ways, without reading them
+//	link.replaceWithDirect gives up the relay when the direct route works again
 //
-// Why that is safe: see argument.go.
+// argument.go says why this is safe.
 
 const (
-	relayPause   = time.Second     // after no member could relay; twice as long after the next time, and so on
-	relayPauses  = 8 * time.Second // at most: sessions last longer than that
-	straightenIn = 5 * time.Second // between two looks whether the line is back
-	faultLasts   = 4 * straightenIn
+	// When no member could relay, the next request for a relay waits for a backoff that doubles
+	// from minRelayBackoff to maxRelayBackoff. The maximum is shorter than a session's lease.
+	minRelayBackoff = time.Second
+	maxRelayBackoff = 8 * time.Second
+	// directProbeInterval is how often a relayed stream tries the direct route again.
+	directProbeInterval = 5 * time.Second
+	// routeErrorTTL is how long a failed dial counts as evidence that the direct route is broken. A
+	// route that is needed is tried more often than that.
+	routeErrorTTL = 4 * directProbeInterval
 )
 
-// line is what this node knows of its own way to a peer.
-type line struct {
-	fault     error     // why the peer did not answer when it was dialled last; nil = it did
-	at        time.Time // when that was; after faultLasts it says nothing, since a line that is needed is tried all the time
-	notBefore time.Time // it is not tried again before, because it loses what is large
-	ran       time.Time // when its process was last seen to run, while no handshake ended
-	told      bool      // that it is broken
-	pause     time.Duration
-	next      time.Time // nobody is asked for a relay before
+// directRoute is what this node knows about its direct route to a peer.
+type directRoute struct {
+	err        error     // why the last direct dial got no answer; nil if it got one
+	failedAt   time.Time // when the direct route last failed
+	avoidUntil time.Time // a route that loses large packets is avoided until this time
+	// When the peer's process was last seen to run while handshakes stalled.
+	seenRunningAt    time.Time
+	breakLogged      bool          // the broken route has been logged
+	relayBackoff     time.Duration // the current backoff between requests for a relay
+	nextRelayAttempt time.Time     // earliest time of the next request for a relay
 }
 
-var errStraight = errors.New("the line is back, so no relay is needed")
+var errRelayNotNeeded = errors.New("the line is back, so no relay is needed")
 
-// unreachable notes that none of the peer's addresses led to it.
-func (p *peer) unreachable(err error) {
+// markUnreachable records that the peer did not answer when it was dialled directly.
+func (p *peer) markUnreachable(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.mu.line.fault, p.mu.line.at = err, time.Now()
+	p.mu.route.err, p.mu.route.failedAt = err, time.Now()
 }
 
-// reached notes that one did.
-func (p *peer) reached() {
+// markReachable records that a direct dial to the peer has succeeded.
+func (p *peer) markReachable() {
 	p.mu.Lock()
-	told := p.mu.line.told
-	p.mu.line = line{}
+	logged := p.mu.route.breakLogged
+	p.mu.route = directRoute{}
 	p.mu.Unlock()
-	if told {
-		p.t.c.Logger.Info("line to member mended", "member", NodeID(p.id))
+	if logged {
+		p.t.cfg.Logger.Info("line to member mended", "member", NodeID(p.id))
 	}
 }
 
-// isCut reports whether a relay should be asked for.
-func (p *peer) isCut() bool {
+// needsRelay reports whether the direct route to the peer is broken and a request for a relay is
+// due.
+func (p *peer) needsRelay() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	l, now := &p.mu.line, time.Now()
-	return l.fault != nil && (now.Sub(l.at) < faultLasts || now.Before(l.notBefore)) && p.mu.listed && !now.Before(l.next)
+	l, now := &p.mu.route, time.Now()
+	broken := l.err != nil && (now.Sub(l.failedAt) < routeErrorTTL || now.Before(l.avoidUntil))
+	return broken && p.mu.inConfiguration && !now.Before(l.nextRelayAttempt)
 }
 
-// around opens a stream to the peer through another member. If that fails, the error is that of the line.
-func (p *peer) around(purpose purpose) (*Stream, error) {
-	s, err := p.relayed(purpose)
+// dialViaRelay opens a stream to the peer through another member. If that fails, it backs off and
+// returns the error of the direct route.
+func (p *peer) dialViaRelay(purpose purpose) (*Stream, error) {
+	s, err := p.openRelayedStream(purpose)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	l := &p.mu.line
+	l := &p.mu.route
 	if err == nil {
-		l.pause = 0
+		l.relayBackoff = 0
 		return s, nil
 	}
-	l.pause = min(max(2*l.pause, relayPause), relayPauses)
-	l.next = time.Now().Add(l.pause)
-	if l.fault != nil {
-		err = l.fault
+	l.relayBackoff = min(max(2*l.relayBackoff, minRelayBackoff), maxRelayBackoff)
+	l.nextRelayAttempt = time.Now().Add(l.relayBackoff)
+	if l.err != nil {
+		err = l.err
 	}
 	return nil, err
 }
 
-// tellBroken logs that the line to the peer is broken, once.
-func (p *peer) tellBroken(by raft.ServerID, cause error) {
+// logBrokenRoute logs that the direct route to the peer is broken, once for each break.
+func (p *peer) logBrokenRoute(by raft.ServerID, cause error) {
 	p.mu.Lock()
-	told := p.mu.line.told
-	p.mu.line.told = true
+	logged := p.mu.route.breakLogged
+	p.mu.route.breakLogged = true
 	p.mu.Unlock()
-	if !told {
-		p.t.c.Logger.Warn("line to member broken", "member", NodeID(p.id), "relay", NodeID(by), "cause", cause, "cure", "check the network between the two")
+	if !logged {
+		p.t.cfg.Logger.Warn("line to member broken", "member", NodeID(p.id), "relay", NodeID(by),
+			"cause", cause, "cure", "check the network between the two")
 	}
 }
 
-func (p *peer) relayed(purpose purpose) (*Stream, error) {
-	hello, err := p.t.hello(purpose, p.id)
+func (p *peer) openRelayedStream(purpose purpose) (*Stream, error) {
+	hello, err := p.t.newHello(purpose, p.id)
 	if err != nil {
 		return nil, err
 	}
-	others := p.t.others(p.id)
+	others := p.t.relayCandidates(p.id)
 	if len(others) == 0 {
 		return nil, errors.New("there is no other member")
 	}
-	conn, err := race(p.ctx, others, func(ctx context.Context, by string) (net.Conn, error) {
-		return p.t.relay(ctx, raft.ServerID(by), p.id)
+	conn, err := dialStaggered(p.ctx, others, func(ctx context.Context, by string) (net.Conn, error) {
+		return p.t.connectThrough(ctx, raft.ServerID(by), p.id)
 	})
 	if err != nil {
 		return nil, err
 	}
-	s, err := p.t.greet(p.ctx, conn, hello)
+	s, err := p.t.handshakeAsDialler(p.ctx, conn, hello)
 	if err != nil {
 		_ = conn.Close()
 		return nil, err
 	}
-	s.by = conn.(*relayed).by
+	s.relayedBy = conn.(*relayedConn).relayID
 	return s, nil
 }
 
-// others gives the members that may reach the one that this node does not.
-func (t *Transport) others(but raft.ServerID) []string {
+// relayCandidates returns the members that could relay a stream to target.
+func (t *Transport) relayCandidates(target raft.ServerID) []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var list []string
-	for id := range t.mu.listed {
-		if id != but && id != t.Server() && !witness.Is(id) {
+	for id := range t.mu.configuration {
+		if id != target && id != t.Server() && !witness.Is(id) {
 			list = append(list, string(id))
 		}
 	}
 	slices.Sort(list)
-	return list[:min(len(list), dialAddrs)]
+	return list[:min(len(list), maxDialAddrs)]
 }
 
-// relayed is a connection to one member through another.
-type relayed struct {
+// relayedConn is a connection to one member through another member.
+type relayedConn struct {
 	net.Conn
-	by      raft.ServerID
-	through *Stream // to that one; nobody reads or writes it as a stream
+	relayID     raft.ServerID
+	relayStream *Stream // the stream to the relay; only its connection is used, not its frames
 }
 
-func (r *relayed) Close() error {
-	r.through.Fail(net.ErrClosed)
+func (r *relayedConn) Close() error {
+	r.relayStream.Fail(net.ErrClosed)
 	return nil
 }
 
-// relay has a member connect this node with a third one.
-func (t *Transport) relay(ctx context.Context, by, to raft.ServerID) (net.Conn, error) {
+// connectThrough asks the member by to connect this node with the member to.
+func (t *Transport) connectThrough(ctx context.Context, by, to raft.ServerID) (net.Conn, error) {
 	err := fmt.Errorf("no address of %s is known", by)
 	for _, addr := range t.peer(by, "").addrs() {
 		var s *Stream
-		if s, err = t.open(ctx, addr, wire.Relay, to); err == nil {
-			return &relayed{s.conn, s.peer.Server, s}, nil
+		s, err = t.openStream(ctx, addr, wire.Relay, to)
+		if err == nil {
+			return &relayedConn{Conn: s.conn, relayID: s.peer.Server, relayStream: s}, nil
 		}
 	}
 	return nil, err
 }
 
-// straighten replaces a relayed stream when the line is back. The new one is open before the old one ends, so that nobody takes the
-// other side for gone; calls that were on their way have no answer and are made again.
-func (l *link) straighten(s *Stream) {
+// replaceWithDirect replaces a relayed stream when the direct route works again. The new stream is
+// open before the old one ends, so that neither side takes the other for gone. Calls in flight get
+// no answer and are repeated.
+func (l *link) replaceWithDirect(s *Stream) {
 	l.p.mu.Lock()
-	pause := time.Until(l.p.mu.line.notBefore)
+	pause := time.Until(l.p.mu.route.avoidUntil)
 	l.p.mu.Unlock()
 	if pause > 0 {
-		l.p.tellBroken(s.by, errNarrow)
+		l.p.logBrokenRoute(s.relayedBy, errLargePacketsLost)
 	}
-	for ; ; pause = straightenIn {
+	for ; ; pause = directProbeInterval {
 		timer := time.NewTimer(pause)
 		select {
 		case <-timer.C:
@@ -176,36 +189,38 @@ func (l *link) straighten(s *Stream) {
 			timer.Stop()
 			return
 		}
-		fresh, err := l.p.straight(l.purpose)
+		direct, err := l.p.dialDirect(l.purpose)
 		if err == nil {
-			fresh = l.p.takeOn(fresh)
+			direct = l.p.adoptStream(direct)
 			l.mu.Lock()
-			l.mu.fresh = fresh
+			l.mu.replacement = direct
 			l.mu.Unlock()
-			s.Fail(errStraight)
+			s.Fail(errRelayNotNeeded)
 			return
 		}
 		if s.ctx.Err() == nil {
-			l.p.tellBroken(s.by, err)
+			l.p.logBrokenRoute(s.relayedBy, err)
 		}
 	}
 }
 
-// prepared gives the stream that was opened to take the place of the last one, nil if none was.
-func (l *link) prepared() *Stream {
+// takeReplacement returns the direct stream that was opened to replace a relayed one, or nil if
+// there is none.
+func (l *link) takeReplacement() *Stream {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s := l.mu.fresh
-	l.mu.fresh = nil
+	s := l.mu.replacement
+	l.mu.replacement = nil
 	return s
 }
 
-// find gives an address at which the peer answers.
-func (p *peer) find(ctx context.Context) (string, error) {
+// findAddr returns an address at which the peer answers.
+func (p *peer) findAddr(ctx context.Context) (string, error) {
 	err := fmt.Errorf("no address of %s is known", p.id)
 	for _, addr := range p.addrs() {
 		var s *Stream
-		if s, err = p.t.open(ctx, addr, wire.Found, p.id); err == nil {
+		s, err = p.t.openStream(ctx, addr, wire.Found, p.id)
+		if err == nil {
 			s.Fail(net.ErrClosed)
 			return addr, nil
 		}
@@ -213,42 +228,44 @@ func (p *peer) find(ctx context.Context) (string, error) {
 	return "", err
 }
 
-// onward connects this node with a member to which another has no line. It dials as anybody would and asks for no relay itself, so
-// there is never more than one on a way.
-func (t *Transport) onward(ctx context.Context, to raft.ServerID) (net.Conn, error) {
+// dialRelayTarget connects this node, as a relay, with the member that the dialler cannot reach. It
+// dials directly and asks for no relay itself, so a route never has two relays.
+func (t *Transport) dialRelayTarget(ctx context.Context, to raft.ServerID) (net.Conn, error) {
 	t.mu.Lock()
-	_, listed := t.mu.listed[to]
+	_, listed := t.mu.configuration[to]
 	t.mu.Unlock()
 	if !listed || to == t.Server() {
 		return nil, errNotMember
 	}
-	ctx, cancel := context.WithTimeout(ctx, helloTimeout) // so long its dialler waits
+	ctx, cancel := context.WithTimeout(ctx, helloTimeout) // the dialler waits no longer than this
 	defer cancel()
-	addr, err := t.peer(to, "").find(ctx)
+	addr, err := t.peer(to, "").findAddr(ctx)
 	if err != nil {
 		return nil, err
 	}
 	return t.connect(ctx, addr)
 }
 
-// pass is the relay's part: it carries what the dialler and the member that it named say to each other, until one of them ends it.
-func (s *Stream) pass() error {
-	defer s.t.drop(s.onward)
-	s.wg.Go(func() { s.Fail(s.carry(s.onward, s.conn)) })
-	return s.carry(s.conn, s.onward)
+// serveRelay copies bytes both ways between the dialler and the target member, until one of them
+// ends the connection.
+func (s *Stream) serveRelay() error {
+	defer s.t.closeConn(s.relayTarget)
+	s.wg.Go(func() { s.Fail(s.copyRelayed(s.relayTarget, s.conn)) })
+	return s.copyRelayed(s.conn, s.relayTarget)
 }
 
-// carry ends when one side does, or is silent for longer than any stream may be.
-func (s *Stream) carry(from, to net.Conn) error {
-	b := make([]byte, readBuffer)
+// copyRelayed copies bytes one way. It returns when a connection fails, or is silent for longer
+// than any stream may be.
+func (s *Stream) copyRelayed(from, to net.Conn) error {
+	b := make([]byte, readBufferBytes)
 	for {
-		if err := from.SetReadDeadline(time.Now().Add(2 * snapshotSilence)); err != nil {
+		if err := from.SetReadDeadline(time.Now().Add(2 * maxSnapshotSilence)); err != nil {
 			return err
 		}
 		n, err := from.Read(b)
-		s.t.c.Gate.Wait()
+		s.t.cfg.Gate.Wait()
 		if n > 0 {
-			if err := to.SetWriteDeadline(time.Now().Add(2 * snapshotSilence)); err != nil {
+			if err := to.SetWriteDeadline(time.Now().Add(2 * maxSnapshotSilence)); err != nil {
 				return err
 			}
 			if _, err := to.Write(b[:n]); err != nil {

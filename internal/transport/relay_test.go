@@ -12,7 +12,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A member relays for members, and to members. Whoever is at the other end greets the one that asked as ever.
+// A member relays for members, and to members. Whoever is at the other end greets the one that
+// asked as ever.
 func TestRelayIsForMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()
@@ -31,7 +32,7 @@ func TestRelayIsForMembers(t *testing.T) {
 			"from who is not that": {func(h *wire.Hello) { h.To, h.Server = "n3.a", "n2.a" }, fault.ErrPermission},
 		} {
 			w := introduce(t, stranger(t, n, relay), wire.Relay, c.change)
-			if w.Fault == nil || c.want != nil && !errors.Is(faultError(w.Fault), c.want) {
+			if w.Fault == nil || c.want != nil && !errors.Is(fromWireFault(w.Fault), c.want) {
 				t.Errorf("%s: got %+v, want a refusal: %v", name, w.Fault, c.want)
 			}
 		}

@@ -6,12 +6,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Logs become shorter without a fault when another leader deletes what was never committed. Nobody loses a disk for that.
+// Logs become shorter without a fault when another leader deletes what was never committed. Nobody
+// loses a disk for that.
 func TestForgot(t *testing.T) {
 	p := &peer{t: new(Transport)}
-	p.sends(&raft.AppendEntriesRequest{Term: 3})
-	p.acked(3, 10, 3, true)
-	p.led.Store(4)
+	p.recordSend(&raft.AppendEntriesRequest{Term: 3})
+	p.recordAck(3, 10, 3, true)
+	p.commitAsLeader.Store(4)
 	for _, c := range []struct {
 		name     string
 		term     uint64 // in which this node leads
@@ -26,7 +27,7 @@ func TestForgot(t *testing.T) {
 		{"it lacks what it told to be committed when it led", 5, 5, 3, true},
 	} {
 		answer := &raft.AppendEntriesResponse{Term: c.answers, LastLog: c.ends}
-		if got := forgot(p.owes(c.term), &raft.AppendEntriesRequest{Term: c.term}, answer); got != c.expected {
+		if got := hasLostEntries(p.knownLastIndex(c.term), &raft.AppendEntriesRequest{Term: c.term}, answer); got != c.expected {
 			t.Errorf("%s: %v", c.name, got)
 		}
 	}
@@ -44,14 +45,14 @@ func (r *raftInTerm) CurrentTerm() uint64 { return r.term }
 func TestCommittedEntriesAreOwedInLaterTerms(t *testing.T) {
 	p, r := &peer{t: new(Transport)}, &raftInTerm{term: 3}
 	var view raftView = r
-	p.t.view.Store(&view)
-	p.sends(&raft.AppendEntriesRequest{Term: 3})
-	p.t.commit.Store(7)
-	p.acked(3, 9, 3, true)
+	p.t.attachedRaft.Store(&view)
+	p.recordSend(&raft.AppendEntriesRequest{Term: 3})
+	p.t.commitIndex.Store(7)
+	p.recordAck(3, 9, 3, true)
 	r.term = 4
-	p.t.commit.Store(20) // other entries, of the leader of term 4
-	p.acked(3, 10, 3, true)
-	if got := p.owes(5); got != 7 {
+	p.t.commitIndex.Store(20) // other entries, of the leader of term 4
+	p.recordAck(3, 10, 3, true)
+	if got := p.knownLastIndex(5); got != 7 {
 		t.Errorf("the peer owes entries up to %d, want 7", got)
 	}
 }
@@ -77,7 +78,7 @@ func TestContradicts(t *testing.T) {
 		for i, term := range c.terms {
 			req.Entries = append(req.Entries, &raft.Log{Index: c.prev + 1 + uint64(i), Term: term})
 		}
-		if got := contradicts(req, index, term); got != c.want {
+		if got := contradictsEntry(req, index, term); got != c.want {
 			t.Errorf("%s: %v", c.name, got)
 		}
 	}

@@ -8,75 +8,83 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// snapshotSilence is how long a line may stand still under a snapshot, which would have to begin anew.
-const snapshotSilence = 30 * time.Second
+// maxSnapshotSilence is how long a stream may be silent during a snapshot. It is long because a
+// broken snapshot has to start again.
+const maxSnapshotSilence = 30 * time.Second
 
-// patientReader reads a stream's connection, and judges by what it hears whether the other side lives.
+// deadlineReader reads a stream's connection and extends its deadlines while data arrives. It fails
+// when the other side has been silent for the stream's timeout.
 //
-// How fast a line is says nothing about that. It may carry a snapshot for hours, and a proxy or the kernel may swallow
-// megabytes at once and then nothing for a while. But both sides say something several times in each time-out, so silence
-// means death, whatever the rate. A write, which cannot tell a slow line from a dead one, may therefore last for as long as
-// the other side is heard. Where that one hears nothing, it breaks the stream itself.
+// The speed of a line does not show whether the other side is alive. A line may carry a snapshot
+// for hours, and a proxy or the kernel may accept megabytes at once and then nothing for a while.
+// But both sides send something several times in each timeout, so silence means failure at any
+// speed. A write cannot tell a slow line from a dead one, so it may last as long as data arrives
+// from the other side. If the other side receives nothing, it breaks the stream itself.
 //
-// A dialled client must also take what it is sent: there are thousands, and answers to one that takes nothing would fill its
-// member's memory.
-type patientReader struct {
-	s     *Stream
-	set   time.Time // when the deadlines were moved last
-	heard time.Time // of a snapshot stream: when something came last
-	long  bool      // it reads what takes a slow line a while
+// A dialled client must also read what is sent to it. There are thousands of clients, and answers
+// to clients that do not read would fill the member's memory.
+type deadlineReader struct {
+	s            *Stream
+	extendedAt   time.Time // when the deadlines were last extended
+	lastDataAt   time.Time // when data last arrived; updated on snapshot streams only
+	inLargeFrame bool      // the payload of a large frame is being read
 }
 
-func (r *patientReader) Read(p []byte) (int, error) {
+func (r *deadlineReader) Read(p []byte) (int, error) {
 	s := r.s
-	for late := false; ; late = true {
-		// Moving deadlines costs more than looking at the clock. At least 3/4 of the time-out is always left.
+	for timedOut := false; ; timedOut = true {
+		// Extending deadlines costs more than reading the clock, so it is done rarely. At least 3/4
+		// of the timeout is always left.
 		now := time.Now()
-		if late {
-			// It may have been this process that slept. What came meanwhile is there to be read.
+		if timedOut {
+			// The deadline passed, but perhaps because this process was paused. Read briefly once
+			// more, for data that arrived meanwhile.
 			if err := s.conn.SetReadDeadline(now.Add(s.timeout / 8)); err != nil {
 				return 0, err
 			}
-			r.set = time.Time{}
-		} else if now.Sub(r.set) > s.timeout/4 {
-			if err := s.bear(now); err != nil {
+			r.extendedAt = time.Time{}
+		} else if now.Sub(r.extendedAt) > s.timeout/4 {
+			if err := s.extendDeadlines(now); err != nil {
 				return 0, err
 			}
-			r.set = now
+			r.extendedAt = now
 		}
 		n, err := s.conn.Read(p)
-		if r.long {
-			s.brought.Store(int64(s.age()))
+		if r.inLargeFrame {
+			s.lastLargeReadAge.Store(int64(s.age()))
 		}
-		var silent net.Error
-		if n > 0 || !errors.As(err, &silent) || !silent.Timeout() {
+		var netErr net.Error
+		if n > 0 || !errors.As(err, &netErr) || !netErr.Timeout() {
 			if s.purpose == wire.Snapshot {
-				r.heard = time.Now()
+				r.lastDataAt = time.Now()
 			}
 			return n, err
 		}
-		// A connection that does not wait at all will not be asked again and again.
-		if late && (time.Since(now) < s.timeout/16 || !s.stands(time.Since(r.heard))) {
+		// Give up unless the stream waits for a snapshot. Also give up if the read timed out
+		// without waiting, or this loop would spin.
+		if timedOut && (time.Since(now) < s.timeout/16 || !s.keepsWaitingForSnapshot(time.Since(r.lastDataAt))) {
 			return 0, err
 		}
 	}
 }
 
-// bear moves the deadlines, because the other side was just heard.
-func (s *Stream) bear(now time.Time) error {
+// extendDeadlines moves the stream's deadlines forward, because data has just arrived from the
+// other side.
+func (s *Stream) extendDeadlines(now time.Time) error {
 	if s.purpose == wire.Client {
 		return s.conn.SetReadDeadline(now.Add(s.timeout))
 	}
-	if s.writeTime == s.timeout {
+	if s.writeTimeout == s.timeout {
 		return s.conn.SetDeadline(now.Add(s.timeout))
 	}
-	return errors.Join(s.conn.SetReadDeadline(now.Add(s.timeout)), s.conn.SetWriteDeadline(now.Add(s.writeTime)))
+	return errors.Join(s.conn.SetReadDeadline(now.Add(s.timeout)), s.conn.SetWriteDeadline(now.Add(s.writeTimeout)))
 }
 
-// stands reports whether a stream that was silent for so long is waited for all the same, because it carries a snapshot.
-// Raft's main goroutine waits with it, so nobody else gets a word in. Nobody else has one to say, until somebody speaks in
-// a newer term: a candidate that needs this node's vote, or the next leader.
-func (s *Stream) stands(silent time.Duration) bool {
-	term := s.term.Load()
-	return term != 0 && silent < snapshotSilence && s.t.newest.Load() <= term
+// keepsWaitingForSnapshot reports whether a stream that has been silent for so long stays open
+// because it carries a snapshot. Raft's main goroutine waits for the snapshot and handles no other
+// message meanwhile. That is harmless until a message of a newer term arrives: from a candidate
+// that needs this node's vote, or from the next leader.
+func (s *Stream) keepsWaitingForSnapshot(silent time.Duration) bool {
+	term := s.snapshotTerm.Load()
+	return term != 0 && silent < maxSnapshotSilence && s.t.highestTermSeen.Load() <= term
 }

@@ -9,18 +9,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A line that loses large packets also loses TLS handshakes, so a member that was restarted behind
+// A route that loses large packets also loses TLS handshakes, so a member that was restarted behind
 // it never answers. A frozen process looks the same: its kernel accepts connections, and no
-// handshake ends. But only a process that runs closes a silent connection after helloTimeout, and
-// the packet that tells so is small.
+// handshake ends. But only a running process closes a silent connection after helloTimeout, and the
+// packet that closes a connection is small.
 
-// stalledHello is the error of a connection that was accepted, and whose handshake never ended.
-type stalledHello struct {
+// stalledHandshakeError is the error of a connection that was accepted, but whose handshake never
+// ended.
+type stalledHandshakeError struct {
 	error
 	addr string
 }
 
-func (e stalledHello) Unwrap() error { return e.error }
+func (e stalledHandshakeError) Unwrap() error { return e.error }
 
 // RunsUnreached reports whether a server's process runs although no handshake with it ends. It does
 // not block: it starts a probe if needed, and later calls have the result.
@@ -32,31 +33,31 @@ func (t *Transport) RunsUnreached(id raft.ServerID) bool {
 		return false
 	}
 	p.mu.Lock()
-	var stalled stalledHello
-	stalls := errors.As(p.mu.line.fault, &stalled) && time.Since(p.mu.line.at) < faultLasts
-	runs := stalls && time.Since(p.mu.line.ran) < faultLasts
+	var stalled stalledHandshakeError
+	stalls := errors.As(p.mu.route.err, &stalled) && time.Since(p.mu.route.failedAt) < routeErrorTTL
+	runs := stalls && time.Since(p.mu.route.seenRunningAt) < routeErrorTTL
 	p.mu.Unlock()
 	if stalls && !runs && p.probing.CompareAndSwap(false, true) {
 		t.TryGo(func() {
 			defer p.probing.Store(false)
-			if t.hangsUp(p.ctx, stalled.addr) {
+			if t.closesSilentConn(p.ctx, stalled.addr) {
 				p.mu.Lock()
 				defer p.mu.Unlock()
-				p.mu.line.ran = time.Now()
+				p.mu.route.seenRunningAt = time.Now()
 			}
 		})
 	}
 	return runs
 }
 
-// hangsUp reports whether the process at addr closes a silent connection when a node would. A proxy
-// without a node behind it closes the connection sooner.
-func (t *Transport) hangsUp(ctx context.Context, addr string) bool {
+// closesSilentConn reports whether the process at addr closes a silent connection after as long as
+// a node would. A proxy without a node behind it closes the connection sooner.
+func (t *Transport) closesSilentConn(ctx context.Context, addr string) bool {
 	conn, err := t.connect(ctx, addr)
 	if err != nil {
 		return false
 	}
-	defer t.drop(conn)
+	defer t.closeConn(conn)
 	began := time.Now()
 	if conn.SetReadDeadline(began.Add(2*helloTimeout)) != nil {
 		return false

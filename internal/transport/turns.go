@@ -7,68 +7,73 @@ import (
 	"time"
 )
 
-// Turns are the connections by which one client waits at several members for its handshake, of which one is enough. It leaves the others
-// when its turn has come at one: they have cost their members next to nothing until then. What a member has begun is finished.
+// Turns is a race between the connections on which one client waits for a handshake at several
+// members, of which one is enough. When one member answers, the client closes the connections that
+// have had no answer, which have cost their members almost nothing. A handshake that a member has
+// begun is finished.
 type Turns struct {
 	mu    sync.Mutex
-	conns map[*turn]struct{}
+	conns map[*racingConn]struct{}
 }
 
-// turn is a client's connection, which notices by the first answer that its turn has come.
-type turn struct {
+// racingConn is a connection in a race of Turns. Its first byte from the member closes the race's
+// unanswered connections.
+type racingConn struct {
 	net.Conn
-	all  *Turns
-	come bool // under all.mu; written by who reads
+	race     *Turns
+	answered bool // the member has sent a byte; written by the reader, under race.mu
 }
 
-// Stand reports whether a member has taken a connection, so that its machine is there at least.
-func (t *Turns) Stand() bool {
+// HasConn reports whether a member has accepted a connection, which shows at least that its machine
+// is up.
+func (t *Turns) HasConn() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.conns) > 0
 }
 
-// wait takes a connection that has just been made. end is due when it waits no more.
-func (t *Turns) wait(conn net.Conn) *turn {
+// add enters a new connection into the race. The caller calls remove when the handshake has ended.
+func (t *Turns) add(conn net.Conn) *racingConn {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.conns == nil {
-		t.conns = make(map[*turn]struct{})
+		t.conns = make(map[*racingConn]struct{})
 	}
-	w := &turn{Conn: conn, all: t}
+	w := &racingConn{Conn: conn, race: t}
 	t.conns[w] = struct{}{}
 	return w
 }
 
-func (t *Turns) end(w *turn) {
+func (t *Turns) remove(w *racingConn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.conns, w)
 }
 
-// leave closes all whose turn has not come.
-func (t *Turns) leave() {
+// closeUnanswered closes the connections on which the member has not begun the handshake.
+func (t *Turns) closeUnanswered() {
 	t.mu.Lock()
-	var left []*turn
+	var losers []*racingConn
 	for w := range t.conns {
-		if !w.come {
-			left = append(left, w)
+		if !w.answered {
+			losers = append(losers, w)
 		}
 	}
 	t.mu.Unlock()
-	for _, w := range left {
-		_ = w.Close() // who waits there notices
+	for _, w := range losers {
+		_ = w.Close() // the waiting handshake fails with an error
 	}
 }
 
-func (w *turn) Read(p []byte) (int, error) {
+func (w *racingConn) Read(p []byte) (int, error) {
 	n, err := w.Conn.Read(p)
-	if n > 0 && !w.come {
-		w.all.mu.Lock()
-		w.come = true
-		w.all.mu.Unlock()
-		w.all.leave()
-		err = errors.Join(err, w.SetDeadline(time.Now().Add(helloTimeout))) // however little was left of its patience
+	if n > 0 && !w.answered {
+		w.race.mu.Lock()
+		w.answered = true
+		w.race.mu.Unlock()
+		w.race.closeUnanswered()
+		// The handshake gets a full helloTimeout, however little of handshakeWaitTimeout was left.
+		err = errors.Join(err, w.SetDeadline(time.Now().Add(helloTimeout)))
 	}
 	return n, err
 }

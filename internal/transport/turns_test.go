@@ -13,8 +13,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A client waits for its turn at two members. When it comes at one the other is left, before that has done anything, and what was begun is
-// finished however late it began.
+// A client waits for its turn at two members. When it comes at one the other is left, before that
+// has done anything, and what was begun is finished however late it began.
 func TestTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()
@@ -49,7 +49,7 @@ func TestTurns(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		time.Sleep(crowdTimeout - time.Second)
+		time.Sleep(handshakeWaitTimeout - time.Second)
 		synctest.Wait()
 		if len(got[0])+len(got[1]) != 0 {
 			t.Fatal("it has not waited")
@@ -73,7 +73,8 @@ func TestTurns(t *testing.T) {
 	})
 }
 
-// A few handshakes of a crowd compute at a time, so that raft gets a processor soon, and those of members do not wait behind them.
+// A few handshakes of a crowd compute at a time, so that raft gets a processor soon, and those of
+// members do not wait behind them.
 func TestHands(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const crowd, computing, took = 20, 2, 10 * time.Millisecond
@@ -88,8 +89,8 @@ func TestHands(t *testing.T) {
 		}
 		n := memnet.New()
 		x := newTestTransport(t, n, "n2", func(c *Config) { c.Security = mustSecurity(t, conf, nil, "n2") })
-		x.handshakes.computing = make(chan struct{}, computing)
-		x.handshakes.know("member")
+		x.handshakes.cpuSlots = make(chan struct{}, computing)
+		x.handshakes.addMemberHost("member")
 		dial := func(host string) error {
 			c, err := n.Host(host).Dial(t.Context(), x.Addr())
 			if err != nil {

@@ -12,68 +12,77 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/witness"
 )
 
-// raft takes the witness for a voter like others. What it asks is answered here, and nothing is ever dialled for it.
+// Raft treats the witness as an ordinary voter. This file answers raft's requests to the witness,
+// and no stream is ever dialled for it.
 
-// refusedLong is for how long the other node may refuse its vote until the witness is asked all the same. A leader that is well, and is not
-// heard here, goes on alone long before that. One whose disk hangs does not, and refuses for ever.
-const refusedLong = time.Second
+// minRefusalTime is how long the other node must have refused its vote before a candidate asks the
+// witness anyway. A healthy leader that cannot reach this node continues alone long before that. A
+// leader whose disk hangs does not, and refuses for ever.
+const minRefusalTime = time.Second
 
-// witnessVote asks the witness for its vote, unless the other node answers. The pre-vote does it already, so that a slow register
-// outlasts raft's patience only once: the next pre-vote of the same term, and the vote, find the answer here.
-func (t *Transport) witnessVote(id raft.ServerID, term uint64, last witness.Position) (granted bool, newer uint64, err error) {
-	v := t.c.Witness
+// witnessVote asks the witness for its vote, unless the other node answers. The pre-vote asks
+// already, so a slow register exceeds raft's election timeout only once. The next pre-vote of the
+// same term, and the vote, find the answer cached.
+func (t *Transport) witnessVote(
+	id raft.ServerID, term uint64, last witness.Position,
+) (granted bool, newer uint64, err error) {
+	v := t.cfg.Witness
 	if v == nil {
 		return false, 0, witness.ErrNoRegister
 	}
-	if t.rests() {
-		return false, 0, errRests
+	if t.isResting() {
+		return false, 0, errResting
 	}
-	if t.c.ReadLease != nil {
-		if err := t.c.ReadLease.Wait(t.ctx); err != nil {
+	if t.cfg.ReadLease != nil {
+		if err := t.cfg.ReadLease.Wait(t.ctx); err != nil {
 			return false, 0, err
 		}
 	}
-	// An answer counts if it came to this attempt, and not to the one before, since when the other may have died.
-	begun := time.Now().Add(-t.noticeTimeout / 40)
+	// Count only answers to this election attempt. The other node may have died since it answered
+	// the attempt before.
+	begun := time.Now().Add(-t.controlTimeout / 40)
 	if !v.Alone(id, term) && !t.needsWitness(begun) {
 		return false, 0, t.ctx.Err()
 	}
-	if barred := t.barred.Load(); barred != 0 && !v.Alone(id, term) && time.Since(time.Unix(0, barred)) < barredFor && t.raft().LastContact().UnixNano() < barred {
+	refusedAt := t.witnessRefusedAt.Load()
+	if refusedAt != 0 && !v.Alone(id, term) &&
+		time.Since(time.Unix(0, refusedAt)) < witnessRetryDelay && t.raft().LastContact().UnixNano() < refusedAt {
 		return false, 0, nil
 	}
 	granted, newer, err = v.Vote(t.ctx, id, t.Server(), term, last)
-	t.barred.Store(0)
+	t.witnessRefusedAt.Store(0)
 	if err == nil && !granted && newer <= term {
-		t.barred.Store(time.Now().UnixNano())
+		t.witnessRefusedAt.Store(time.Now().UnixNano())
 	}
 	return granted, newer, err
 }
 
-// needsWitness reports whether a candidate should take the witness's vote, by the answers since begun.
+// needsWitness reports whether a candidate should take the witness's vote, by the answers since
+// begun.
 //
-// Beside two other voters, the candidate needs the vote of one of them as well. If it took the
-// witness's vote without that, it would keep out the node that can win.
+// If there are two other voters, the candidate needs the vote of one of them as well. If it took
+// the witness's vote without that, it would keep out the node that can win.
 func (t *Transport) needsWitness(begun time.Time) bool {
 	if len(t.otherVoters()) > 1 {
-		return t.awaitBell(&t.backed, begun, t.noticeTimeout)
+		return t.awaitEvent(&t.voteGranted, begun, t.controlTimeout)
 	}
-	if !t.awaitBell(&t.polled, begun, t.noticeTimeout/4) {
+	if !t.awaitEvent(&t.voteAnswered, begun, t.controlTimeout/4) {
 		return t.ctx.Err() == nil
 	}
-	since := t.refused.Load()
-	return since != 0 && time.Since(time.Unix(0, since)) >= max(refusedLong, 5*t.c.Heartbeat)
+	since := t.votesRefusedSince.Load()
+	return since != 0 && time.Since(time.Unix(0, since)) >= max(minRefusalTime, 5*t.cfg.Heartbeat)
 }
 
-// awaitBell reports whether b has rung after begun, and waits at most for patience until it does.
-func (t *Transport) awaitBell(b *bell, begun time.Time, patience time.Duration) bool {
-	rung := b.next()
-	if b.at.Load() > begun.UnixNano() {
+// awaitEvent reports whether b has fired after begun, and waits at most timeout until it does.
+func (t *Transport) awaitEvent(b *broadcast, begun time.Time, timeout time.Duration) bool {
+	fired := b.next()
+	if b.firedAt.Load() > begun.UnixNano() {
 		return true
 	}
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
-	case <-rung:
+	case <-fired:
 		return true
 	case <-timer.C:
 	case <-t.ctx.Done():
@@ -81,7 +90,7 @@ func (t *Transport) awaitBell(b *bell, begun time.Time, patience time.Duration) 
 	return false
 }
 
-// otherVoters returns the voters beside this node and the witness.
+// otherVoters returns the voters other than this node and the witness.
 func (t *Transport) otherVoters() []raft.ServerID {
 	r := t.raft()
 	if r == nil {
@@ -95,19 +104,22 @@ func (t *Transport) otherVoters() []raft.ServerID {
 	return others
 }
 
-// barredFor is for how long the register is not asked again by a node that lacks what the other one has, unless it has heard a leader
-// since. It waits for that other one, perhaps for days, and stands for election several times a second.
-const barredFor = 10 * time.Second
+// witnessRetryDelay is how long a node that the witness has refused does not ask the register
+// again, unless it hears from a leader. Such a node waits for the other node, perhaps for days, and
+// stands for election several times a second.
+const witnessRetryDelay = 10 * time.Second
 
-// takesMost is for how many heartbeat time-outs a voter may take none of the entries that wait for it.
-const takesMost = 3
+// maxStuckHeartbeats is for how many heartbeat timeouts a voter may accept none of its pending
+// entries before it counts as silent.
+const maxStuckHeartbeats = 3
 
-// Progress is how far a voter is in the term that this node leads, and for how long it has been silent, counted from the beginning of the
-// term if it has said nothing in it. One that answers and takes no entries counts as silent, too: its disk hangs, or it gets only what is
-// short.
+// Progress returns a voter's progress in the term that this node leads, and how long the voter has
+// been silent. If it has not answered in this term, the silence counts from the start of the term.
+// A voter that answers heartbeats but accepts no entries counts as silent too: its disk hangs, or
+// only small packets reach it.
 func (t *Transport) Progress(id raft.ServerID) (p witness.Progress, silent time.Duration) {
 	t.mu.Lock()
-	peer, term, began := t.mu.peers[id], t.leads.Load(), time.Now()
+	peer, term, began := t.mu.peers[id], t.ledTerm.Load(), time.Now()
 	if t.mu.leaderTerm != nil {
 		began = t.mu.leaderTerm.began
 	}
@@ -120,17 +132,19 @@ func (t *Transport) Progress(id raft.ServerID) (p witness.Progress, silent time.
 	defer peer.mu.Unlock()
 	g := &peer.mu.progress
 	if g.term == term {
-		p = witness.Progress{Match: g.match, Own: g.own}
+		p = witness.Progress{Match: g.match, Own: g.matchInTerm}
 	}
-	silent = min(silent, time.Since(g.heard))
-	if waits := time.Since(g.owed); g.term == term && !g.owed.IsZero() && waits > takesMost*t.c.Heartbeat {
+	silent = min(silent, time.Since(g.lastContact))
+	waits := time.Since(g.pendingSince)
+	if g.term == term && !g.pendingSince.IsZero() && waits > maxStuckHeartbeats*t.cfg.Heartbeat {
 		silent = max(silent, waits)
 	}
 	return p, silent
 }
 
-// beside is what all voters beside this node and the witness have, and for how long one of them has been silent.
-func (t *Transport) beside() (match uint64, silent time.Duration) {
+// otherVotersProgress returns the lowest match index and the longest silence among the voters other
+// than this node and the witness.
+func (t *Transport) otherVotersProgress() (match uint64, silent time.Duration) {
 	for i, id := range t.otherVoters() {
 		p, s := t.Progress(id)
 		if i == 0 || p.Match < match {
@@ -141,9 +155,12 @@ func (t *Transport) beside() (match uint64, silent time.Duration) {
 	return match, silent
 }
 
-// witnessAppend answers for the witness. Entries are acknowledged when the other node has them, or when this one is alone. Until then raft
-// waits, as it does for a peer that is down.
-func (t *Transport) witnessAppend(id raft.ServerID, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+// witnessAppend answers AppendEntries for the witness. It acknowledges entries when the other node
+// has them, or when the register says that this node continues alone. Until then raft waits, as it
+// does for a peer that is down.
+func (t *Transport) witnessAppend(
+	id raft.ServerID, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	ctx, err := t.termContext(args.Term)
 	if err != nil {
 		return err
@@ -152,42 +169,52 @@ func (t *Transport) witnessAppend(id raft.ServerID, args *raft.AppendEntriesRequ
 	if n := len(args.Entries); n > 0 {
 		index = args.Entries[n-1].Index
 	}
-	newer, err := t.witnessHas(ctx, id, args.Term, index, isHeartbeat(args))
-	*resp = raft.AppendEntriesResponse{RPCHeader: args.RPCHeader, Term: max(args.Term, newer), LastLog: index, Success: newer == 0}
+	newer, err := t.awaitWitnessAck(ctx, id, args.Term, index, isHeartbeat(args))
+	*resp = raft.AppendEntriesResponse{
+		RPCHeader: args.RPCHeader,
+		Term:      max(args.Term, newer),
+		LastLog:   index,
+		Success:   newer == 0,
+	}
 	return err
 }
 
-// witnessHas waits until the witness has everything up to index, or until it is known to be in a newer term. A sign of life it gives
-// sooner: always, but while the register fails and the other node is silent. Then this node leads nobody, and raft finds that out.
-func (t *Transport) witnessHas(ctx context.Context, id raft.ServerID, term, index uint64, heartbeat bool) (newer uint64, err error) {
-	v, p := t.c.Witness, t.peer(id, "")
-	for heartbeat && (t.rests() || t.c.Stalled != nil && t.c.Stalled()) { // the other node hears none either, and is to take over
-		if err := p.links[wire.Control].rest(ctx, t.maxBackoff/2); err != nil {
+// awaitWitnessAck waits until the witness acknowledges all entries up to index, or is known to be
+// in a newer term. A heartbeat is acknowledged at once, except while the register fails and the
+// other node is silent too. This node then has no majority, and raft must find that out.
+func (t *Transport) awaitWitnessAck(
+	ctx context.Context, id raft.ServerID, term, index uint64, heartbeat bool,
+) (newer uint64, err error) {
+	v, p := t.cfg.Witness, t.peer(id, "")
+	// The other node gets no heartbeats now either, so that it takes over.
+	for heartbeat && (t.isResting() || t.cfg.Stalled != nil && t.cfg.Stalled()) {
+		if err := p.links[wire.Control].waitBeforeRetry(ctx, t.maxBackoff/2); err != nil {
 			return 0, err
 		}
 	}
 	for {
-		moved := t.moved.next()
+		answered := t.followerAnswered.next()
 		var changed <-chan struct{}
 		if v != nil {
 			if newer := v.Newer(term); newer > 0 && !heartbeat {
 				return newer, nil
 			}
-			match, silent := t.beside()
+			match, silent := t.otherVotersProgress()
 			if heartbeat {
 				changed = v.Changed()
-				if v.Alone(id, term) || v.View().Err == nil || silent < t.c.Heartbeat {
+				if v.Alone(id, term) || v.View().Err == nil || silent < t.cfg.Heartbeat {
 					return 0, nil
 				}
 			} else {
 				var ok bool
-				if ok, changed = v.Acknowledge(id, term, index, match); ok {
+				ok, changed = v.Acknowledge(id, term, index, match)
+				if ok {
 					return 0, nil
 				}
 			}
 		}
 		select {
-		case <-moved:
+		case <-answered:
 		case <-changed:
 		case <-ctx.Done():
 			return 0, context.Cause(ctx)
@@ -197,9 +224,10 @@ func (t *Transport) witnessHas(ctx context.Context, id raft.ServerID, term, inde
 	}
 }
 
-// witnessCall answers confirm rounds: while this node is alone nobody else can be elected. It promises no read lease.
+// witnessCall answers confirm rounds for the witness, once this node continues alone: then no other
+// node can be elected. The witness promises no read lease.
 func (t *Transport) witnessCall(ctx context.Context, id raft.ServerID, k wire.Kind, payload []byte) ([]byte, error) {
-	v := t.c.Witness
+	v := t.cfg.Witness
 	if v == nil || k != wire.KindConfirm && k != wire.KindReadLease || len(payload) < 8 {
 		return nil, fmt.Errorf("%w: a witness answers no calls", ErrNotSent)
 	}
@@ -217,28 +245,30 @@ func (t *Transport) witnessCall(ctx context.Context, id raft.ServerID, k wire.Ki
 	}
 }
 
-// answered notes that another server was asked for its vote, and answered.
-func (t *Transport) answered(err error, granted bool) {
-	if err != nil || t.c.Witness == nil {
+// recordVoteAnswer records another server's answer to this node's request for a vote or a pre-vote.
+func (t *Transport) recordVoteAnswer(err error, granted bool) {
+	if err != nil || t.cfg.Witness == nil {
 		return
 	}
-	now, last := time.Now(), time.Unix(0, t.polled.at.Load())
+	now, last := time.Now(), time.Unix(0, t.voteAnswered.firedAt.Load())
 	switch {
 	case granted:
-		t.refused.Store(0)
-		t.backed.ring()
-	case t.refused.Load() == 0 || now.Sub(last) > 5*t.noticeTimeout: // there was a leader in between
-		t.refused.Store(now.UnixNano())
+		t.votesRefusedSince.Store(0)
+		t.voteGranted.fire()
+	// A long gap since the last answer means that there was a leader in between.
+	case t.votesRefusedSince.Load() == 0 || now.Sub(last) > 5*t.controlTimeout:
+		t.votesRefusedSince.Store(now.UnixNano())
 	}
-	t.polled.ring()
+	t.voteAnswered.fire()
 }
 
-// witnessMatched is Matched of a witness, which has what a holder has when it is needed: so it counts as there while its register is.
+// witnessMatched is Matched for the witness. The witness needs no catching up, so it counts as up
+// to date while its register answers.
 func (t *Transport) witnessMatched() (index uint64, silent time.Duration, ok bool) {
-	if t.c.Witness == nil || t.leads.Load() == 0 {
+	if t.cfg.Witness == nil || t.ledTerm.Load() == 0 {
 		return 0, 0, false
 	}
-	view := t.c.Witness.View()
+	view := t.cfg.Witness.View()
 	switch {
 	case view.Answer.IsZero():
 		return 0, 0, false

@@ -62,7 +62,8 @@ func (known) Error() error                        { return nil }
 func (known) Index() uint64                       { return 1 }
 func (k known) Configuration() raft.Configuration { return k.c }
 
-// withWitness gives the transport of a node in such a cell, which leads term 3, and the other node's peer.
+// withWitness gives the transport of a node in such a cell, which leads term 3, and the other
+// node's peer.
 func withWitness(t *testing.T) (x *Transport, r *register, id raft.ServerID, other *peer) {
 	t.Helper()
 	r = new(register)
@@ -94,7 +95,8 @@ func soon[T any](f func() T) (got T, ok bool) {
 	}
 }
 
-// The witness has an entry as soon as the other node has, or when this one is alone; and a newer term of it ends the leader's.
+// The witness has an entry as soon as the other node has, or when this one is alone; and a newer
+// term of it ends the leader's.
 func TestWitnessAppend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x, _, id, other := withWitness(t)
@@ -110,24 +112,24 @@ func TestWitnessAppend(t *testing.T) {
 		if resp, ok := send(5); ok {
 			t.Errorf("nobody else has it: %+v", resp)
 		}
-		other.sends(appendFrom(x, 3, 5, 3, 0))
-		other.acked(3, 5, 3, true)
+		other.recordSend(appendFrom(x, 3, 5, 3, 0))
+		other.recordAck(3, 5, 3, true)
 		if resp, ok := send(5); !ok || !resp.Success || resp.Term != 3 {
 			t.Errorf("the other node has it: %+v, %v", resp, ok)
 		}
 		if resp, ok := send(6); ok {
 			t.Errorf("the other node has less: %+v", resp)
 		}
-		if ok, _, err := x.c.Witness.Claim(t.Context(), id, "n1.a", 3); !ok || err != nil {
+		if ok, _, err := x.cfg.Witness.Claim(t.Context(), id, "n1.a", 3); !ok || err != nil {
 			t.Fatal(ok, err)
 		}
 		if resp, ok := send(6); !ok || !resp.Success {
 			t.Errorf("alone: %+v, %v", resp, ok)
 		}
-		if _, _, err := x.c.Witness.Vote(t.Context(), id, "n1.a", 4, witness.Position{}); err != nil { // as if the other had
+		if _, _, err := x.cfg.Witness.Vote(t.Context(), id, "n1.a", 4, witness.Position{}); err != nil { // as if the other had
 			t.Fatal(err)
 		}
-		if _, newer, err := x.c.Witness.Claim(t.Context(), id, "n1.a", 3); newer != 4 || err != nil {
+		if _, newer, err := x.cfg.Witness.Claim(t.Context(), id, "n1.a", 3); newer != 4 || err != nil {
 			t.Fatal(newer, err)
 		}
 		if resp, ok := send(7); !ok || resp.Success || resp.Term != 4 {
@@ -136,8 +138,8 @@ func TestWitnessAppend(t *testing.T) {
 	})
 }
 
-// Signs of life come in the witness's name, but not while the leader's disk hangs, nor while the register fails and the other node is
-// silent: this node leads nobody then.
+// Signs of life come in the witness's name, but not while the leader's disk hangs, nor while the
+// register fails and the other node is silent: this node leads nobody then.
 func TestWitnessHeartbeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x, r, id, other := withWitness(t)
@@ -149,7 +151,7 @@ func TestWitnessHeartbeat(t *testing.T) {
 			return ok
 		}
 		var hangs atomic.Bool
-		x.c.Stalled = hangs.Load
+		x.cfg.Stalled = hangs.Load
 		hangs.Store(true)
 		if heartbeat() {
 			t.Error("the leader's disk hangs, and the witness keeps it")
@@ -158,8 +160,8 @@ func TestWitnessHeartbeat(t *testing.T) {
 			t.Error("none while the register answers")
 		}
 		r.fail(errors.New("down"))
-		_ = x.c.Witness.Look(t.Context(), id, "n1.a", 3)
-		if other.heard(); !heartbeat() {
+		_ = x.cfg.Witness.Look(t.Context(), id, "n1.a", 3)
+		if other.recordContact(); !heartbeat() {
 			t.Error("none while the other node answers")
 		}
 		time.Sleep(2 * testHeartbeat)
@@ -183,7 +185,7 @@ func TestWitnessConfirm(t *testing.T) {
 		if confirm(3) {
 			t.Error("yes while both are holders")
 		}
-		if ok, _, err := x.c.Witness.Claim(t.Context(), id, "n1.a", 3); !ok || err != nil {
+		if ok, _, err := x.cfg.Witness.Claim(t.Context(), id, "n1.a", 3); !ok || err != nil {
 			t.Fatal(ok, err)
 		}
 		if !confirm(3) || confirm(2) {
@@ -192,8 +194,8 @@ func TestWitnessConfirm(t *testing.T) {
 	})
 }
 
-// The witness is not asked for its vote while the other node answers: with that one's vote there is a majority, and without it the cell has a
-// leader. An answer to an earlier attempt does not count.
+// The witness is not asked for its vote while the other node answers: with that one's vote there is
+// a majority, and without it the cell has a leader. An answer to an earlier attempt does not count.
 func TestWitnessVote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x, r, id, _ := withWitness(t)
@@ -205,9 +207,9 @@ func TestWitnessVote(t *testing.T) {
 			}
 			return resp.Granted
 		}
-		x.answered(nil, true)
+		x.recordVoteAnswer(nil, true)
 		time.Sleep(testHeartbeat)
-		time.AfterFunc(testHeartbeat/10, func() { x.answered(nil, true) })
+		time.AfterFunc(testHeartbeat/10, func() { x.recordVoteAnswer(nil, true) })
 		if before := r.writes; ask() || r.writes != before {
 			t.Error("the other node answers, and the witness votes")
 		}
@@ -215,25 +217,26 @@ func TestWitnessVote(t *testing.T) {
 		if !ask() {
 			t.Error("the other node answered once, and is silent: no vote")
 		}
-		x.answered(nil, true)
+		x.recordVoteAnswer(nil, true)
 		if !ask() {
 			t.Error("it has the vote, and gets it no second time")
 		}
 	})
 }
 
-// The other node answers and refuses its vote, again and again: its disk hangs, perhaps, and it will never lead. Then the witness is asked.
+// The other node answers and refuses its vote, again and again: its disk hangs, perhaps, and it
+// will never lead. Then the witness is asked.
 func TestWitnessOfARefusal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x, _, id, _ := withWitness(t)
 		defer x.Close()
 		for began := time.Now(); ; time.Sleep(testHeartbeat) {
-			x.answered(nil, false)
+			x.recordVoteAnswer(nil, false)
 			granted, _, err := x.witnessVote(id, 4, witness.Position{})
 			if err != nil {
 				t.Fatal(err)
 			}
-			long := time.Since(began) >= max(refusedLong, 5*testHeartbeat)
+			long := time.Since(began) >= max(minRefusalTime, 5*testHeartbeat)
 			if granted != long {
 				t.Fatalf("after %v: %v", time.Since(began), granted)
 			}

@@ -17,72 +17,82 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Cache is what one Client or member has in memory. All methods are safe for concurrent use.
+// Cache holds the entries that one Client or member has in memory. All methods are safe for
+// concurrent use.
 //
-//	Look    from memory
-//	Fill    from the cell leader, which registers it; if that cannot be asked, the caller reads in another way
-//	run     one goroutine: finds the leader, waits there for what is to be dropped
-//	  renew   another: keeps the lease while the cache is used
+//	Look         answers from memory
+//	Fill         asks the cell leader, which registers the entry; else the caller reads another way
+//	run          one goroutine: finds the leader, and polls it for entries to drop
+//	  renewLoop    another goroutine: renews the lease while the cache is used
 type Cache struct {
-	c       Config
-	store   *cache.Store
-	link    atomic.Pointer[link] // nil = no leader is asked
-	used    atomic.Bool          // since renew looked last
-	running atomic.Bool
-	lasts   atomic.Int64 // how long the newest lease was, from the sending of what it was granted for
-	mu      sync.Mutex   // who changes link
+	cfg         Config
+	store       *cache.Store
+	link        atomic.Pointer[leaderLink] // the current link to the cell leader, or nil
+	used        atomic.Bool                // the cache was read since renewLoop last checked
+	running     atomic.Bool
+	leaseLength atomic.Int64 // length of the latest lease, as a time.Duration
+	mu          sync.Mutex   // held while link is changed
 }
 
-// Config is what a Cache works by.
+// Config configures a Cache.
 type Config struct {
 	MaxBytes int64
-	Lease    time.Duration // how long leases are, until the leader says so
-	Idle     int           // renewals without use, after which the lease is left to end
-	Rests    bool          // without use the leader is left too, until somebody reads again; nor is a lease renewed for nothing
-	Clock    clock.Clock
-	Logger   *slog.Logger
+	Lease    time.Duration // length of a lease, until the leader has granted one
+	Idle     int           // renewal intervals without use after which the lease is left to end
+	// Rests makes an unused cache also drop its link to the leader until the next read. An empty
+	// cache then renews no lease.
+	Rests  bool
+	Clock  clock.Clock
+	Logger *slog.Logger
 
 	Life  context.Context
 	TryGo func(f func()) bool
-	// Find waits for a way to the cell leader.
+	// Find waits for a route to the cell leader.
 	Find func(ctx context.Context) (Leader, error)
 }
 
-// Leader is a way to the member that leads the cell.
+// Leader is a route to the member that leads the cell.
 type Leader interface {
-	// Stands reports whether anything may be cached by what this one grants. It is called with the Cache's lock held.
+	// Stands reports whether this leader's grants may still be cached. It is called with the
+	// Cache's lock held.
 	Stands() bool
-	// Ask brings a call there, whose Session it fills in. An error that is not the context's or ErrOverloaded means that this way
-	// leads nowhere any more. k is KindCacheFill, KindCacheRenew or KindCachePoll. The answer has Lasts, and to a fill the entry,
-	// read after it was registered.
+	// Ask fills in the call's Session and sends the call to the leader. An error other than the
+	// context's or ErrOverloaded means that this route no longer works. k is KindCacheFill,
+	// KindCacheRenew or KindCachePoll. The answer has Lasts. The answer to a fill also has the
+	// entry, read after it was registered.
 	Ask(ctx context.Context, k wire.Kind, c wire.CacheCall) (wire.CacheAnswer, error)
 }
 
-// link is one leader that is asked.
-type link struct {
+// leaderLink is the cache's connection to one cell leader.
+type leaderLink struct {
 	leader Leader
-	peer   uint64 // of the store
+	peer   uint64 // the number by which the cache.Store knows this link
 	cancel context.CancelFunc
 }
 
 const (
-	renewals = 3                      // of the lease, in its time: one may be lost
-	pause    = 20 * time.Millisecond  // before another leader is looked for; doubling
-	pauseMax = 500 * time.Millisecond //
-	lost     = 2                      // renewals in a row without an answer, after which another leader is looked for
+	// renewalsPerLease is how often a lease is renewed within its length, so that one renewal may
+	// be lost.
+	renewalsPerLease = 3
+	// The backoff between searches for the cell leader doubles between these bounds.
+	minSearchBackoff = 20 * time.Millisecond
+	maxSearchBackoff = 500 * time.Millisecond
+	// maxMissedRenewals is how many renewals in a row may time out. At the next one the cache
+	// searches for the leader again.
+	maxMissedRenewals = 2
 )
 
 // New makes a Cache. It does nothing before the first Fill.
 func New(c Config) *Cache {
-	k := &Cache{c: c, store: cache.NewStore(c.MaxBytes)}
-	k.lasts.Store(int64(c.Lease))
+	k := &Cache{cfg: c, store: cache.NewStore(c.MaxBytes)}
+	k.leaseLength.Store(int64(c.Lease))
 	return k
 }
 
 // Look answers from memory. The clock is read after the store: see cache.Store.Get.
 func (k *Cache) Look(path string) (command.Entry, bool) {
 	e, until, ok := k.store.Get(path)
-	if !ok || k.c.Clock.Boot() >= until {
+	if !ok || k.cfg.Clock.Boot() >= until {
 		return command.Entry{}, false
 	}
 	if !k.used.Load() {
@@ -92,14 +102,15 @@ func (k *Cache) Look(path string) (command.Entry, bool) {
 	return e, true
 }
 
-// Asks reports whether a Fill of path is on its way.
+// Asks reports whether a Fill of path is in flight.
 func (k *Cache) Asks(path string) bool { return k.store.Asked(path) }
 
-// Fill asks the cell leader, and keeps the answer if it may. It reports false if that has to be asked in another way.
+// Fill asks the cell leader for an entry, and caches the answer if the leader allows it. It reports
+// false if the caller must read the entry in another way.
 func (k *Cache) Fill(ctx context.Context, path string) (wire.Answer, bool) {
 	k.used.Store(true)
-	if !k.running.Load() && k.running.CompareAndSwap(false, true) && !k.c.TryGo(k.run) {
-		return wire.Answer{}, false // for good
+	if !k.running.Load() && k.running.CompareAndSwap(false, true) && !k.cfg.TryGo(k.run) {
+		return wire.Answer{}, false // the owner is closed
 	}
 	l := k.link.Load()
 	if l == nil {
@@ -111,7 +122,7 @@ func (k *Cache) Fill(ctx context.Context, path string) (wire.Answer, bool) {
 	}
 	bounded, cancel := context.WithTimeout(ctx, k.lease())
 	defer cancel()
-	g, err := k.ask(bounded, l, wire.KindCacheFill, h, path)
+	g, err := k.callLeader(bounded, l, wire.KindCacheFill, h, path)
 	if err != nil {
 		k.store.Cancel(pending)
 		if bounded.Err() == nil && !errors.Is(err, fault.ErrOverloaded) {
@@ -123,61 +134,71 @@ func (k *Cache) Fill(ctx context.Context, path string) (wire.Answer, bool) {
 		k.store.Cancel(pending)
 		return g.Answer, true
 	}
-	k.store.Fill(pending, leaseOf(&g), g.Number, g.Answer.Entry, k.c.Clock.Boot())
+	k.store.Fill(pending, leaseOf(&g), g.Number, g.Answer.Entry, k.cfg.Clock.Boot())
 	return g.Answer, true
 }
 
 func leaseOf(g *wire.CacheAnswer) cache.Lease { return cache.Lease{Term: g.Term, ID: g.Lease} }
 
-func (k *Cache) lease() time.Duration { return time.Duration(k.lasts.Load()) }
+func (k *Cache) lease() time.Duration { return time.Duration(k.leaseLength.Load()) }
 
-// ask sends one call and takes in what the answer says about the lease, which counts from the sending.
-func (k *Cache) ask(ctx context.Context, l *link, kind wire.Kind, h cache.Report, path string) (wire.CacheAnswer, error) {
-	sent := k.c.Clock.Boot()
-	g, err := l.leader.Ask(ctx, kind, wire.CacheCall{Term: h.Lease.Term, Lease: h.Lease.ID, Dropped: h.Dropped, Path: path})
+// callLeader sends one call to the leader, and records a lease that the answer grants. The lease
+// counts from the time of sending.
+func (k *Cache) callLeader(
+	ctx context.Context, l *leaderLink, kind wire.Kind, h cache.Report, path string,
+) (wire.CacheAnswer, error) {
+	sent := k.cfg.Clock.Boot()
+	g, err := l.leader.Ask(ctx, kind, wire.CacheCall{
+		Term:    h.Lease.Term,
+		Lease:   h.Lease.ID,
+		Dropped: h.Dropped,
+		Path:    path,
+	})
 	if err == nil && g.Granted {
-		k.lasts.Store(int64(g.Lasts))
-		k.store.Renew(h, leaseOf(&g), sent+g.Lasts, k.c.Clock.Boot())
+		k.leaseLength.Store(int64(g.Lasts))
+		k.store.Renew(h, leaseOf(&g), sent+g.Lasts, k.cfg.Clock.Boot())
 	}
 	return g, err
 }
 
-// run finds the cell leader and stays with it as long as that goes, until the life ends, or the use.
+// run finds the cell leader and polls it, and finds it again when the link fails. It returns when
+// Config.Life ends or, with Config.Rests, when the cache is unused.
 func (k *Cache) run() {
 	defer k.running.Store(false)
-	wait := pause
-	for k.c.Life.Err() == nil {
-		if k.attend(k.c.Life) {
-			wait = pause
+	wait := minSearchBackoff
+	for k.cfg.Life.Err() == nil {
+		if k.pollLeader(k.cfg.Life) {
+			wait = minSearchBackoff
 		}
-		if k.c.Rests && !k.used.Swap(false) {
+		if k.cfg.Rests && !k.used.Swap(false) {
 			return
 		}
 		select {
 		case <-time.After(pace.Jitter(wait)):
-		case <-k.c.Life.Done():
+		case <-k.cfg.Life.Done():
 		}
-		wait = min(2*wait, pauseMax)
+		wait = min(2*wait, maxSearchBackoff)
 	}
 }
 
-// attend is one link from its beginning to its end. It reports whether the leader ever answered.
-func (k *Cache) attend(ctx context.Context) (answered bool) {
-	leader, err := k.c.Find(ctx)
+// pollLeader finds the cell leader, and polls it for invalidations until the link fails. It reports
+// whether the leader ever answered.
+func (k *Cache) pollLeader(ctx context.Context) (answered bool) {
+	leader, err := k.cfg.Find(ctx)
 	if err != nil {
 		return false
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	l := &link{leader: leader, cancel: cancel}
-	if !k.enter(l) {
+	l := &leaderLink{leader: leader, cancel: cancel}
+	if !k.setLink(l) {
 		return false
 	}
-	defer k.leave(l)
+	defer k.clearLink(l)
 	renewed := make(chan struct{})
 	go func() {
 		defer close(renewed)
-		k.renew(ctx, l)
+		k.renewLoop(ctx, l)
 	}()
 	defer func() { <-renewed }()
 	defer cancel()
@@ -186,11 +207,12 @@ func (k *Cache) attend(ctx context.Context) (answered bool) {
 		if !ok {
 			return answered
 		}
-		// Its arrival tells the leader what is dropped, and a new leader that nothing of a former one is left.
-		g, err := k.ask(ctx, l, wire.KindCachePoll, h, "")
+		// The poll tells the leader which entries were dropped. It tells a new leader that no entry
+		// of an earlier term is left.
+		g, err := k.callLeader(ctx, l, wire.KindCachePoll, h, "")
 		if err != nil {
 			if ctx.Err() == nil && !errors.Is(err, transport.ErrNotLeader) {
-				k.c.Logger.Debug("cache: the cell leader cannot be asked", "err", err)
+				k.cfg.Logger.Debug("cache: the cell leader cannot be asked", "err", err)
 			}
 			return answered
 		}
@@ -199,38 +221,41 @@ func (k *Cache) attend(ctx context.Context) (answered bool) {
 	}
 }
 
-// renew keeps the lease while the cache is used. Who does not use it lets it end, and then no writer has to wait for it.
-func (k *Cache) renew(ctx context.Context, l *link) {
+// renewLoop renews the lease while the cache is used. An unused cache lets its lease end, so that
+// no writer has to wait for it.
+func (k *Cache) renewLoop(ctx context.Context, l *leaderLink) {
 	ticks := make(chan struct{}, 1)
-	idle, silent := k.c.Idle, 0
+	idle, silent := k.cfg.Idle, 0
 	for {
-		every := k.lease() / renewals
-		stop := k.c.Clock.AfterFunc(every, func() { ticks <- struct{}{} }) // cap 1, one timer at a time
+		every := k.lease() / renewalsPerLease
+		// The send never blocks: ticks has room for one, and only one timer runs at a time.
+		stop := k.cfg.Clock.AfterFunc(every, func() { ticks <- struct{}{} })
 		select {
 		case <-ticks:
 		case <-ctx.Done():
 			stop()
 			return
 		}
-		if idle++; k.used.Swap(false) {
+		idle++
+		if k.used.Swap(false) {
 			idle = 0
 		}
 		h, ok := k.store.Report(l.peer)
 		switch {
-		case k.c.Rests && idle >= k.c.Idle+renewals: // the lease has ended
+		case k.cfg.Rests && idle >= k.cfg.Idle+renewalsPerLease: // the lease has ended
 			l.cancel()
 			return
-		case !ok, idle >= k.c.Idle, k.c.Rests && k.store.Len() == 0:
+		case !ok, idle >= k.cfg.Idle, k.cfg.Rests && k.store.Len() == 0:
 			continue
 		}
 		bounded, cancel := context.WithTimeout(ctx, every)
-		_, err := k.ask(bounded, l, wire.KindCacheRenew, h, "")
+		_, err := k.callLeader(bounded, l, wire.KindCacheRenew, h, "")
 		late := bounded.Err() != nil
 		cancel()
 		switch {
 		case err == nil:
 			silent = 0
-		case late && silent < lost:
+		case late && silent < maxMissedRenewals:
 			silent++
 		default:
 			l.cancel() // ends the poll, which may wait at a leader that was deposed
@@ -239,8 +264,9 @@ func (k *Cache) renew(ctx context.Context, l *link) {
 	}
 }
 
-// enter makes l the link. It reports false if nothing may be cached by it any more.
-func (k *Cache) enter(l *link) bool {
+// setLink makes l the cache's link. It reports false if that leader's grants may no longer be
+// cached.
+func (k *Cache) setLink(l *leaderLink) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if !l.leader.Stands() {
@@ -251,8 +277,8 @@ func (k *Cache) enter(l *link) bool {
 	return true
 }
 
-// leave ends the link, if it still is one.
-func (k *Cache) leave(l *link) {
+// clearLink empties the cache and removes l, if l is still the cache's link.
+func (k *Cache) clearLink(l *leaderLink) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.link.CompareAndSwap(l, nil) {
@@ -260,8 +286,8 @@ func (k *Cache) leave(l *link) {
 	}
 }
 
-// Drop drops everything and leaves the leader, if of reports that it is the one in question. From then on nothing of what it
-// grants is kept.
+// Drop empties the cache and ends its link, if of reports true for the link's leader. From then on
+// nothing that this leader grants is cached.
 func (k *Cache) Drop(of func(Leader) bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

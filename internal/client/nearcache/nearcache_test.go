@@ -96,7 +96,8 @@ func fill(t *testing.T, k *Cache, path string) {
 	t.Fatalf("%s is never kept", path)
 }
 
-// Who reads on and on never waits. Who stops costs nobody anything soon: no renewal, no question that waits. Then it begins again.
+// Who reads on and on never waits. Who stops costs nobody anything soon: no renewal, no question
+// that waits. Then it begins again.
 func TestRests(t *testing.T) {
 	inBubble(t, func(t *testing.T, k *Cache, l *leader) {
 		for round := range 3 {

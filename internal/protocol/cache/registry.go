@@ -180,7 +180,7 @@ func (r *Registry) drain(now time.Duration) {
 		}
 		for _, s := range t.ends {
 			for _, path := range r.of(s) {
-				t.tree(path)
+				t.addTree(path)
 			}
 		}
 		r.mark(t, now)
@@ -299,7 +299,7 @@ func (r *Registry) cacheable(path string) bool {
 func (r *Registry) invalidate(reg *registration, t *WriteSet, now time.Duration) {
 	c := reg.client
 	switch {
-	case r.lapsed(c, now):
+	case r.expireIfLapsed(c, now):
 		return
 	case reg.out == nil && (t.all || len(c.queue) >= outstandingMax):
 		r.empty(c, now)
@@ -339,7 +339,7 @@ func (r *Registry) empty(c *client, now time.Duration) {
 
 // Acknowledge notes that the client has dropped what the invalidations up to number name.
 func (r *Registry) Acknowledge(session uint64, lease Lease, number uint64, now time.Duration) {
-	c := r.client(session, now)
+	c := r.liveClient(session, now)
 	if c == nil || lease != (Lease{r.term, c.lease}) {
 		return
 	}
@@ -408,7 +408,7 @@ type Fill struct {
 // Register notes that the client is about to cache path. The caller reads the entry after that. It reports false if that
 // may not be cached.
 func (r *Registry) Register(session uint64, path string, now time.Duration) (Fill, bool) {
-	c := r.client(session, now)
+	c := r.liveClient(session, now)
 	if c == nil || !r.cacheable(path) || len(c.queue) >= outstandingMax {
 		return Fill{}, false
 	}
@@ -433,7 +433,7 @@ func (r *Registry) Register(session uint64, path string, now time.Duration) (Fil
 
 // Stands reports whether the registration is as good as when it was made: then the client may keep what was read since.
 func (r *Registry) Stands(f Fill, now time.Duration) bool {
-	return f.reg != nil && !r.lapsed(f.reg.client, now) && f.reg.out == nil && f.reg.client.registered[f.reg.path] == f.reg
+	return f.reg != nil && !r.expireIfLapsed(f.reg.client, now) && f.reg.out == nil && f.reg.client.registered[f.reg.path] == f.reg
 }
 
 // Forget ends a registration whose entry is not given to the client, unless another fill stands on it: that may have been

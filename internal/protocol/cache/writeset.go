@@ -7,27 +7,30 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// WriteSet is what one command may change of what clients may have cached, from before it is proposed until its outcome is
-// applied or known to be none. It is more rather than less: whether a condition is true or a lock is free is not known
-// before the command is executed.
+// WriteSet holds the cacheable entries that one command may change. It is in force from before the
+// command is proposed until its outcome is applied, or it is known not to be executed. It errs on
+// the large side, because whether a condition is true or a lock is free is not known before the
+// command is executed.
 type WriteSet struct {
-	// Whose command it is, 0 = nobody's. While a session is being ended no other command of it begins.
+	// session is the session that sent the command, or 0. While a session is being ended, no other
+	// command of it begins.
 	session uint64
-	// ends are the sessions that the command ends. What goes with them is known only once all their other commands are
-	// decided.
+	// ends holds the sessions that the command ends. The entries that go with them are known only
+	// when all their other commands are decided.
 	ends []uint64
 
-	paths []string // entries; with each the ancestors too, since a write makes those that are missing
-	trees []string // all that is at or below
-	all   bool     // everything: rights may change anywhere
+	paths []string // single entries, each with its ancestors, which a write may create
+	trees []string // roots of subtrees that may change as a whole
+	all   bool     // the command may change rights anywhere, so it touches every entry
 
-	missing int // acknowledgements and other things still waited for
+	missing int // acknowledgements and other conditions that the command still waits for
 }
 
-// aclDir is where the access control lists are; what happens there can change who may read what.
+// aclDir is the directory of the access control lists. A change there can affect the rights to any
+// entry.
 const aclDir = "/acl"
 
-// Of tells what c touches. It reads c only during the call, except for its strings.
+// Of returns the entries that c may change. It keeps no reference to c, except to its strings.
 func Of(c *command.Command) *WriteSet {
 	t := &WriteSet{session: c.Session}
 	if ends := c.Ends(); len(ends) > 0 {
@@ -35,15 +38,15 @@ func Of(c *command.Command) *WriteSet {
 	}
 	for path, reach := range c.Writes() {
 		if reach == command.ReachTree {
-			t.tree(path)
+			t.addTree(path)
 		} else {
-			t.path(path)
+			t.addPath(path)
 		}
 	}
 	return t
 }
 
-func (t *WriteSet) path(path string) {
+func (t *WriteSet) addPath(path string) {
 	if path == aclDir || strings.HasPrefix(path, aclDir+"/") {
 		t.all = true
 		return
@@ -51,10 +54,12 @@ func (t *WriteSet) path(path string) {
 	t.paths = append(t.paths, path)
 }
 
-// tree is path for what comes, goes, or gets other rights: an absent path below it takes those of its nearest ancestor.
-func (t *WriteSet) tree(path string) {
-	t.path(path)
-	if t.all = t.all || path == "/"; !t.all {
+// addTree is addPath for an entry that is created, deleted, or gets other rights. That affects its
+// whole subtree, because an absent path takes the rights of its nearest ancestor.
+func (t *WriteSet) addTree(path string) {
+	t.addPath(path)
+	t.all = t.all || path == "/"
+	if !t.all {
 		t.trees = append(t.trees, path)
 	}
 }

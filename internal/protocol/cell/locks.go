@@ -7,14 +7,15 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// A part of the locks ends when so many were looked at, readable or not, or when so many holders are in it. So it costs little,
-// whoever asks.
+// One part of a list of locks ends when this many locks were examined, readable or not, or when it
+// has this many holders. So each call is cheap, whichever principal makes it.
 const (
-	looksMost   = 10_000
-	holdersMost = 10_000
+	maxLocksExamined  = 10_000
+	maxHoldersPerPart = 10_000
 )
 
-// Locks answers a question about locks from a state. A list leaves out what principal may not read.
+// Locks answers a question about locks from a state. A list leaves out the locks that principal may
+// not read.
 func Locks(root *state.State, principal string, c *wire.LocksCall) (*wire.LocksAnswer, error) {
 	a := &wire.LocksAnswer{Revision: root.Revision(), Epoch: root.Epoch()}
 	add := func(path string) int {
@@ -31,13 +32,13 @@ func Locks(root *state.State, principal string, c *wire.LocksCall) (*wire.LocksA
 		add(c.Path)
 		return a, nil
 	}
-	last, looks, holders := "", 0, 0
+	last, examined, holders := "", 0, 0
 	root.Locked(c.Path, c.After, func(path string) bool {
-		if looks == looksMost || holders >= holdersMost || len(a.Locks) == int(c.Most) {
+		if examined == maxLocksExamined || holders >= maxHoldersPerPart || len(a.Locks) == int(c.Most) {
 			a.Next = last
 			return false
 		}
-		looks++
+		examined++
 		last = path
 		if root.Allowed(principal, path, command.RightRead) {
 			holders += add(path)

@@ -7,11 +7,11 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// Ask answers a query from a state. It is what every read comes down to, on a node for its own callers and on a member
-// for dialled clients. Contents in the answer alias the state.
+// Ask answers a query from a state. Every read ends here, those of a node's own callers and those
+// of dialled clients. Contents in the answer alias the state.
 func Ask(root *state.State, q wire.Query) wire.Answer {
 	a := wire.Answer{Revision: root.Revision(), Epoch: root.Epoch()}
-	if !permits(root, &q, &a) {
+	if !checkQueryRights(root, &q, &a) {
 		return a
 	}
 	if q.Sequencer != (fence.Sequencer{}) {
@@ -41,8 +41,8 @@ func Ask(root *state.State, q wire.Query) wire.Answer {
 		g.Generation, g.Held, g.Waiting = root.Grant(q.Session, q.Seq, q.Path)
 		_, g.Live = root.Session(q.Session)
 		e, _ := root.Get(q.Path)
-		a.Entry.Stat.Dir = e.Stat.Dir // and no more: whoever asks need not be allowed to read
-	case wire.QueryHolds: // that is answered already
+		a.Entry.Stat.Dir = e.Stat.Dir // only this, as the caller may lack the right to read
+	case wire.QueryHolds: // a.Holds is set above
 	case wire.QueryHandle:
 		if len(q.Seal) > 0 && !root.Sealed(q.Seal, q.Path, q.Instance, q.Write, q.Change) {
 			a.Code = command.BadSeal
@@ -66,9 +66,11 @@ func Ask(root *state.State, q wire.Query) wire.Answer {
 	return a
 }
 
-// permits judges whether who asks may know the answer. If not, it says in a what is not granted.
-func permits(root *state.State, q *wire.Query, a *wire.Answer) bool {
-	if !root.Guarded() || q.Kind == wire.QueryGrant { // a session's own, and told to those who have it
+// checkQueryRights reports whether the query's principal may see the answer. If not, it records the
+// missing right in a.
+func checkQueryRights(root *state.State, q *wire.Query, a *wire.Answer) bool {
+	// QueryGrant needs no right: it asks only about the caller's own session.
+	if !root.Guarded() || q.Kind == wire.QueryGrant {
 		return true
 	}
 	rights, path := []command.Right{command.RightRead}, q.Path
@@ -78,7 +80,8 @@ func permits(root *state.State, q *wire.Query, a *wire.Answer) bool {
 	case wire.QueryHolds:
 		path = q.Sequencer.Path
 	case wire.QueryLists:
-		if root.Allowed(q.Principal, path, command.RightChange) { // who sets the names may see them
+		// A principal that may set the ACL names may also see them.
+		if root.Allowed(q.Principal, path, command.RightChange) {
 			return true
 		}
 	}

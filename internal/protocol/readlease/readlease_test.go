@@ -60,7 +60,8 @@ func TestVotesWait(t *testing.T) {
 	})
 }
 
-// Nothing is promised while a vote is decided, nor to a leader of the past, nor for longer than a restart waits.
+// Nothing is promised while a vote is decided, nor to a leader of the past, nor for longer than a
+// restart waits.
 func TestNoPromise(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := New(clock.Time())
@@ -78,7 +79,8 @@ func TestNoPromise(t *testing.T) {
 	})
 }
 
-// A leader releases from what it was promised, and from nothing that came after. Who waits goes on at once.
+// A leader releases from what it was promised, and from nothing that came after. Who waits goes on
+// at once.
 func TestRelease(t *testing.T) {
 	for _, c := range []struct {
 		name        string
@@ -108,7 +110,8 @@ func TestRelease(t *testing.T) {
 	}
 }
 
-// A read lease outlasts the lease that it backs, by clocks that are 1 % off, and leaves followers the time to miss their leader.
+// A read lease outlasts the lease that it backs, by clocks that are 1 % off, and leaves followers
+// the time to miss their leader.
 func TestTimes(t *testing.T) {
 	for _, heartbeat := range []time.Duration{20 * time.Millisecond, 50 * time.Millisecond, 200 * time.Millisecond, time.Minute} {
 		lease := Lease(heartbeat)

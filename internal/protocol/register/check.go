@@ -1,4 +1,5 @@
-// Package register tests whether a store has the compare-and-swap that a witness needs, before a cell trusts the store.
+// Package register tests whether a store has the compare-and-swap that a witness needs, before a
+// cell trusts the store.
 package register
 
 import (
@@ -15,18 +16,23 @@ type Register interface {
 	Swap(ctx context.Context, version string, value []byte) error
 }
 
-// ErrUnsafe means that a store overwrites what it should compare first. With such a witness both nodes could go on alone.
-var ErrUnsafe = errors.New("this store cannot be a witness, because it does not compare and replace in one step; use one that honours conditional writes")
+// ErrUnsafe means that a store overwrites a value without comparing its version. With such a
+// witness both nodes could continue alone.
+var ErrUnsafe = errors.New("this store cannot be a witness, because it does not compare and replace in one step; " +
+	"use one that honours conditional writes")
 
-// writers is how many race in Prove. Stores that compare first and replace later let several of eight win nearly always.
-const writers = 8
+// numRacingWriters is how many writers race in Prove. A store that compares and replaces in two
+// steps nearly always lets several of eight win.
+const numRacingWriters = 8
 
-// Prove replaces the value that has this version, "" if there is none, and finds out on the way whether the register may be a witness.
+// Prove replaces the value that has this version, "" if there is none, and thereby tests whether
+// the register can be a witness.
 //
-// Several writers try it at the same time, each with a value that next returns, and which must be like no other. One of them may
-// win. Then Check follows. After nil, the register has one of these values. After an error it may have one, too.
+// Several writers try the swap at the same time, each with a unique value that next returns. Only
+// one of them may win. Then Check follows. If Prove returns nil, the register has one of these
+// values. After an error it may have one, too.
 func Prove(ctx context.Context, r Register, version string, next func() []byte) error {
-	errs := make([]error, writers)
+	errs := make([]error, numRacingWriters)
 	var all sync.WaitGroup
 	for i := range errs {
 		value := next()
@@ -48,10 +54,12 @@ func Prove(ctx context.Context, r Register, version string, next func() []byte) 
 	return Check(ctx, r)
 }
 
-// Check finds out whether a register looks at the version before it replaces its value, which must exist.
+// Check tests whether a register compares the version before it replaces its value, which must
+// exist.
 //
-// It tries to replace the value by itself, once as if there were none and once as if it had another version. A register that looks refuses
-// both and is not changed, so Check may be called at any time. Then it must still answer: one that cannot be reached refuses, too.
+// It tries to replace the value by itself, once as if there were none and once with a wrong
+// version. A sound register refuses both and is not changed, so Check may be called at any time.
+// The register must still answer afterwards, because an unreachable one fails both swaps too.
 func Check(ctx context.Context, r Register) error {
 	value, version, err := r.Load(ctx)
 	if err != nil {
@@ -60,7 +68,7 @@ func Check(ctx context.Context, r Register) error {
 	if version == "" {
 		return fmt.Errorf("%w (it has lost what was written)", ErrUnsafe)
 	}
-	for _, wrong := range []string{"", another(version)} {
+	for _, wrong := range []string{"", wrongVersion(version)} {
 		if r.Swap(ctx, wrong, value) == nil {
 			return fmt.Errorf("%w (the version was %q, and it took %q for it)", ErrUnsafe, version, wrong)
 		}
@@ -69,9 +77,12 @@ func Check(ctx context.Context, r Register) error {
 	return err
 }
 
-// another returns a version that looks like v and is not v. It is not 0 either, which to some stores means any version.
-func another(v string) string {
-	i := strings.LastIndexFunc(v, func(c rune) bool { return '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' })
+// wrongVersion returns a version that looks like v and is not v. It is not 0 either, which to some
+// stores means any version.
+func wrongVersion(v string) string {
+	i := strings.LastIndexFunc(v, func(c rune) bool {
+		return '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z'
+	})
 	switch {
 	case i < 0:
 		return v + "1"

@@ -93,8 +93,8 @@ func TestProve(t *testing.T) {
 
 func TestAnother(t *testing.T) {
 	for v, want := range map[string]string{"7": "1", "11": "12", `"d41d8f"`: `"d41d81"`, "-": "-1"} {
-		if got := another(v); got != want {
-			t.Errorf("another(%q) = %q, want %q", v, got, want)
+		if got := wrongVersion(v); got != want {
+			t.Errorf("wrongVersion(%q) = %q, want %q", v, got, want)
 		}
 	}
 }

@@ -9,14 +9,14 @@ import (
 	"unicode"
 )
 
-// CheckAddr judges the form of an address; whether anybody is there shows later. It takes any text
-// as the port, because a program's own Network may.
+// CheckAddr checks the form of an address, not whether a node listens there. It accepts any text as
+// the port, because a program's own Network may.
 func CheckAddr(addr string) error {
 	host, port, err := net.SplitHostPort(addr)
 	if err == nil && port != "" && !strings.ContainsFunc(host, func(r rune) bool { return r <= ' ' }) {
 		return nil
 	}
-	switch cause := addrMistake(addr); {
+	switch cause := diagnoseAddr(addr); {
 	case cause != "":
 		return errors.New("not of the form host:port; " + cause)
 	case err != nil:
@@ -35,14 +35,15 @@ func CheckTCPAddr(addr string) error {
 	if _, err := net.LookupPort("tcp", port); err == nil {
 		return nil
 	}
-	if cause := addrMistake(addr); cause != "" {
+	if cause := diagnoseAddr(addr); cause != "" {
 		return errors.New("not of the form host:port; " + cause)
 	}
 	return fmt.Errorf("not of the form host:port; the port %q is no number from 1 to 65535", port)
 }
 
-// addrMistake names what somebody typed instead of host:port, or returns "".
-func addrMistake(addr string) string {
+// diagnoseAddr describes a common mistake in an address that should be host:port, or returns "" if
+// it finds none.
+func diagnoseAddr(addr string) string {
 	scheme, _, isURL := strings.Cut(addr, "://")
 	colons := strings.Count(addr, ":")
 	switch {

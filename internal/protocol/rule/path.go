@@ -6,16 +6,18 @@ import (
 	"unicode/utf8"
 )
 
-// What a name cannot have in it can be written with escapes; see emptyPart.
+// These texts explain a bad path. Each says how to escape a name that a path cannot hold.
 const (
-	emptyPart = `empty part; parts are separated by one "/". If a name is empty or has a "/" in it, escape it, with url.PathEscape for example`
-	dots      = `nothing is relative, so name the entry itself. A name of dots alone can be escaped: "%2E" is one`
-	unclean   = "invalid UTF-8 or NUL; escape such a name, with url.PathEscape for example"
+	emptyPartHint = `empty part; parts are separated by one "/". ` +
+		`If a name is empty or has a "/" in it, escape it, with url.PathEscape for example`
+	dotsPartHint = `nothing is relative, so name the entry itself. A name of dots alone can be escaped: "%2E" is one`
+	badBytesHint = "invalid UTF-8 or NUL; escape such a name, with url.PathEscape for example"
 )
 
-// CleanPath brings any form of a path to "/a/b", or says why it is ErrBadPath. "a/b" and "/a/b/" are forms of it, as people type
-// directories. "/ls/<cell>/a" and "/ls/local/a" are full names of "/a" (Chubby §2.3). The result is the argument itself where that
-// is clean already. A part may be as long as the whole; see command.Command.Needs for cells of several releases.
+// CleanPath converts any form of a path to "/a/b", or returns ErrBadPath with the reason. It
+// accepts "a/b" and "/a/b/", as people type directories. "/ls/<cell>/a" and "/ls/local/a" are full
+// names of "/a" (Chubby §2.3). If the argument is clean already, the result is the argument itself.
+// A part may be as long as the whole; see command.Command.Needs for cells of several releases.
 //
 // Callers send the result and never the argument: members know no other form.
 func CleanPath(path, cell string, l Limits) (string, error) {
@@ -23,7 +25,7 @@ func CleanPath(path, cell string, l Limits) (string, error) {
 	if n := len(p) - 1; n > 0 && p[n] == '/' && p[n-1] != '/' {
 		p = p[:n]
 	}
-	if rest, ok := cutPrefix(p, "ls"); ok {
+	if rest, ok := cutFirstPart(p, "ls"); ok {
 		name, inner, _ := strings.Cut(strings.TrimPrefix(rest, "/"), "/")
 		switch {
 		case rest == "":
@@ -48,7 +50,7 @@ func CleanPath(path, cell string, l Limits) (string, error) {
 		return "", BadPath(path, fmt.Sprintf("%d bytes, at most %d (Limits.PathBytes)", len(p), l.PathBytes))
 	}
 	if !utf8.ValidString(p) || strings.IndexByte(p, 0) >= 0 {
-		return "", BadPath(path, unclean)
+		return "", BadPath(path, badBytesHint)
 	}
 	depth, start := 0, 1
 	for i := 1; i <= len(p); i++ {
@@ -57,9 +59,9 @@ func CleanPath(path, cell string, l Limits) (string, error) {
 		}
 		switch part := p[start:i]; {
 		case part == "":
-			return "", BadPath(path, emptyPart)
+			return "", BadPath(path, emptyPartHint)
 		case part == "." || part == "..":
-			return "", BadPath(path, fmt.Sprintf("part %q; %s", part, dots))
+			return "", BadPath(path, fmt.Sprintf("part %q; %s", part, dotsPartHint))
 		}
 		depth++
 		start = i + 1
@@ -74,13 +76,15 @@ func CleanPath(path, cell string, l Limits) (string, error) {
 // write: "/tenants/" + name with an empty name must not reach the entry of all tenants.
 func RefuseTrailingSlash(path string) error {
 	if len(path) > 1 && strings.HasSuffix(path, "/") {
-		return BadPath(path, `it ends with "/", as if a name were empty; to write or delete this very entry, leave the slash out`)
+		return BadPath(path, `it ends with "/", as if a name were empty; `+
+			`to write or delete this very entry, leave the slash out`)
 	}
 	return nil
 }
 
-// cutPrefix tells whether the first part of path is name, and gives what follows it ("" or "/...").
-func cutPrefix(path, name string) (rest string, ok bool) {
+// cutFirstPart reports whether the first part of path is name, and returns what follows it ("" or
+// "/...").
+func cutFirstPart(path, name string) (rest string, ok bool) {
 	rest, ok = strings.CutPrefix(strings.TrimPrefix(path, "/"), name)
 	return rest, ok && (rest == "" || rest[0] == '/') && !strings.HasPrefix(path, "//")
 }

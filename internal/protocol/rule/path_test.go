@@ -57,7 +57,7 @@ func TestEscapes(t *testing.T) {
 	for _, name := range []string{"a/b", "", ".", "..", "a\x00b", "\xff"} {
 		_, err := CleanPath("/x/"+name+"/y", "local", l)
 		if err == nil && name == "a/b" {
-			err = BadPath("", emptyPart) // two parts, and meant as one
+			err = BadPath("", emptyPartHint) // two parts, and meant as one
 		}
 		if !errors.Is(err, fault.ErrBadPath) || !strings.Contains(err.Error(), "escape") {
 			t.Errorf("%q: %v", name, err)

@@ -14,7 +14,7 @@ import (
 // ErrGone is what a handle's calls return when its entry is not there any more.
 var ErrGone = fmt.Errorf("%w: deleted, or deleted and made again, since this handle was opened", fault.ErrNotFound)
 
-// BadPath says why a path has no proper form.
+// BadPath returns ErrBadPath with the path and the reason.
 func BadPath(path, why string) error {
 	if len(path) > 64 {
 		path = strings.ToValidUTF8(path[:64], "?") + "..."
@@ -22,12 +22,12 @@ func BadPath(path, why string) error {
 	return fmt.Errorf("%w: %q: %s", fault.ErrBadPath, path, why)
 }
 
-// TooLarge says what has more bytes than it may have.
+// TooLarge returns ErrTooLarge for a value that exceeds Limits.ValueBytes.
 func TooLarge(what string, size, limit int) error {
 	return fmt.Errorf("%w: %s of %d bytes, at most %d (Limits.ValueBytes)", fault.ErrTooLarge, what, size, limit)
 }
 
-// PermissionError names who may not do what to what.
+// PermissionError returns ErrPermission with the principal, the missing right and the path.
 func PermissionError(principal, path string, right command.Right) error {
 	does := "read"
 	switch right {
@@ -50,12 +50,14 @@ func ResultError(principal string, r *command.Result) error {
 	return CodeError(r.Code)
 }
 
-// NotDir names the file that is where a directory is wanted.
+// NotDir returns ErrNotDir for a file that stands where a directory is needed.
 func NotDir(file string) error {
-	return fmt.Errorf("%w: %s is a file; entries can be below directories, and below permanent files that were locked or campaigned for; delete the file, or choose a path that does not lead through it", fault.ErrNotDir, file)
+	return fmt.Errorf("%w: %s is a file; entries can be below directories, and below permanent files that were "+
+		"locked or campaigned for; delete the file, or choose a path that does not lead through it",
+		fault.ErrNotDir, file)
 }
 
-// AnswerError is the error for a question that was not answered, or nil.
+// AnswerError returns the error for a query that was refused, or nil.
 func AnswerError(principal string, a *wire.Answer) error {
 	switch {
 	case a.Code == command.OK:
@@ -112,7 +114,8 @@ func CodeError(c command.Code) error {
 // ErrNilContext is for programs that pass no context.
 var ErrNilContext = fmt.Errorf("%w: the context is nil", fault.ErrBadOptions)
 
-// Ended gives the error of a context that has ended. Calls look before they do anything.
+// Ended returns the error of a context that has ended or is nil. Calls check this before they do
+// anything.
 func Ended(ctx context.Context) error {
 	if ctx == nil {
 		return ErrNilContext

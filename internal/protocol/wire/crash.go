@@ -1,12 +1,13 @@
 package wire
 
-// KindCrash is the call by which a member tells the cell leader that a process has ended. It crosses
-// the wire: do not renumber.
-const KindCrash = FirstRPCKind + 20 // a Crash; nothing, when the sessions have ended
+// KindCrash is the call by which a member tells the cell leader that a process has ended. It
+// crosses the wire: do not renumber. The request is a Crash. The answer is empty, and comes when
+// the sessions have ended.
+const KindCrash = FirstRPCKind + 20
 
 // Crash names the sessions of a process that is proved to have ended.
 type Crash struct {
-	Principal string // that the process had proved
+	Principal string // the principal as which the process had authenticated
 	Sessions  []uint64
 }
 

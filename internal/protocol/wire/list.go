@@ -1,15 +1,16 @@
 package wire
 
-// Kinds of calls by which dialled clients list directories in parts. They cross the wire: do not renumber.
+// Kinds of calls by which dialled clients list directories in parts. They cross the wire: do not
+// renumber.
 const (
-	KindList = FirstClientKind + 13 // a ListCall; a part of the directory
-	KindMore = FirstClientKind + 14 // a MoreCall; the next part
+	KindList = FirstClientKind + 13 // request: ListCall; answer: a part of the directory
+	KindMore = FirstClientKind + 14 // request: MoreCall; answer: the next part
 )
 
 // ListCall asks for the first part of a directory.
 type ListCall struct {
-	// Number is what MoreCalls name the rest by, which the member keeps as it was at this moment. The client chose it. 0 = it
-	// need not be kept.
+	// Number is an id that the client chose. Under it the member keeps the rest of the directory,
+	// as it is at this moment, for MoreCalls. If it is 0, the member keeps nothing.
 	Number uint64
 	Query  Query // of kind QueryList, with After and Most
 }
@@ -17,7 +18,7 @@ type ListCall struct {
 // MoreCall asks for the next part.
 type MoreCall struct {
 	Number uint64
-	Most   uint32 // children; of a list with contents as in Query.Bytes
+	Most   uint32 // most children in the part; for a list with contents, as Query.Bytes
 }
 
 // AppendListCall encodes c.
@@ -26,7 +27,7 @@ func AppendListCall(b []byte, c *ListCall) []byte {
 	b = putBytes(b, c.Query.After)
 	b = le.AppendUint32(b, c.Query.Most)
 	b = AppendQuery(b, &c.Query)
-	if c.Query.Bytes > 0 { // only where the member can read it
+	if c.Query.Bytes > 0 { // clients set Bytes only for members that can decode it
 		b = le.AppendUint32(b, c.Query.Bytes)
 	}
 	return b
@@ -43,7 +44,8 @@ func ParseListCall(b []byte) (ListCall, error) {
 		d.Fail("a list by a query of kind %d, of %d children at most", c.Query.Kind, most)
 	}
 	if len(d.Rest()) > 0 {
-		if c.Query.Bytes = d.Uint32(); c.Query.Bytes == 0 {
+		c.Query.Bytes = d.Uint32()
+		if c.Query.Bytes == 0 {
 			d.Fail("a list with no bytes of contents")
 		}
 	}
@@ -65,7 +67,8 @@ func ParseMoreCall(b []byte) (MoreCall, error) {
 	return finish(&d, c)
 }
 
-// AppendListed encodes a part of a directory. It has owners: whoever asks for one can read them.
+// AppendListed encodes a part of a directory. It always includes the entries' owners, because every
+// client that asks for parts can decode them.
 func AppendListed(b []byte, a *Answer) []byte {
 	whole := *a
 	whole.Owners = true

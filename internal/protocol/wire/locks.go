@@ -2,39 +2,40 @@ package wire
 
 import "time"
 
-// KindLocks is the call by which a dialled client asks how locks stand, the paths of which it need not know. It crosses the wire: do
-// not renumber.
-const KindLocks = FirstClientKind + 21 // a LocksCall; a LocksAnswer
+// KindLocks is the call by which a dialled client asks for the state of locks, whose paths it need
+// not know. It crosses the wire: do not renumber.
+const KindLocks = FirstClientKind + 21 // request: LocksCall; answer: LocksAnswer
 
-// LocksCall asks for the lock at Path, or for a part of those at and below it that somebody holds or waits for.
+// LocksCall asks for the lock at Path. With Below it asks for one part of the list of locks at and
+// below Path that are held or waited for.
 type LocksCall struct {
 	Path         string
 	Below        bool
-	After        string // with Below: the part begins behind this path; "" = with the first
-	Most         uint32 // with Below: locks that the part may have
-	Session, Seq uint64 // a Lock command that waits there: how many are ahead is counted for it; 0 = none
+	After        string // with Below: the part begins after this path; "" for the first part
+	Most         uint32 // with Below: most locks in the part
+	Session, Seq uint64 // the waiting Lock command for which Ahead is counted; 0 if none
 }
 
-// LocksAnswer is what a member has to say.
+// LocksAnswer is the answer to a LocksCall.
 type LocksAnswer struct {
 	Revision uint64
 	Locks    []LockAt
-	Next     string // there may be more behind this path; "" = no
+	Next     string // more locks may follow after this path; "" if the list is complete
 	Epoch    uint64 // as in Answer
 }
 
-// LockAt says how the lock at Path stands, and more of it than an Answer.
+// LockAt is the state of the lock at Path, in more detail than an Answer has.
 type LockAt struct {
 	Path  string
 	State LockState
-	Ahead int        // calls in the queue before the one that was named; all of them if none was
-	Held  []HeldTime // of each holder of State
+	Ahead int        // waiters before the command that the call named, or else all waiters
+	Held  []HeldTime // one for each of State.Holders
 }
 
-// HeldTime is about how long somebody has held a lock.
+// HeldTime is about how long a holder has held a lock.
 type HeldTime struct {
 	Time    time.Duration
-	AtLeast bool // it may be much longer
+	AtLeast bool // the true time may be much longer
 }
 
 // AppendLocksCall encodes c.
@@ -47,7 +48,14 @@ func AppendLocksCall(b []byte, c *LocksCall) []byte {
 // ParseLocksCall decodes what AppendLocksCall made.
 func ParseLocksCall(b []byte) (LocksCall, error) {
 	d := newDecoder(b)
-	c := LocksCall{Path: d.string(), Below: d.Bool(), After: d.string(), Most: d.Uint32(), Session: d.Uint64(), Seq: d.Uint64()}
+	c := LocksCall{
+		Path:    d.string(),
+		Below:   d.Bool(),
+		After:   d.string(),
+		Most:    d.Uint32(),
+		Session: d.Uint64(),
+		Seq:     d.Uint64(),
+	}
 	if c.Below && c.Most == 0 {
 		d.Fail("a part of no locks")
 	}
@@ -73,8 +81,8 @@ func AppendLocksAnswer(b []byte, a *LocksAnswer) []byte {
 func ParseLocksAnswer(b []byte) (LocksAnswer, error) {
 	d := newDecoder(b)
 	a := LocksAnswer{Revision: d.Uint64()}
-	const least = 4 + 1 + 8 + 4 + 8 + 1 + 8
-	a.Locks = list(&d, least, func() LockAt {
+	const minLockBytes = 4 + 1 + 8 + 4 + 8 + 1 + 8
+	a.Locks = list(&d, minLockBytes, func() LockAt {
 		l := LockAt{Path: d.string(), State: d.lockState(), Ahead: d.size()}
 		for range l.State.Holders {
 			l.Held = append(l.Held, HeldTime{d.duration(), d.Bool()})

@@ -2,30 +2,32 @@ package wire
 
 import "time"
 
-// Kinds of calls of those who look after a cell. They cross the wire: do not renumber.
+// Kinds of operators' calls. They cross the wire: do not renumber.
 const (
-	KindManaged = FirstRPCKind + 9     // a MemberCall of a member; a MemberAnswer
-	KindManage  = FirstClientKind + 19 // a MemberCall of a dialled client; a MemberAnswer
-	KindBackup  = FirstClientKind + 20 // a BackupCall; a BackupPart
-	KindStatus  = FirstFoundKind + 2   // nothing, or a question as JSON; what the node knows of itself, as JSON
+	KindManaged = FirstRPCKind + 9     // request: a member's MemberCall; answer: MemberAnswer
+	KindManage  = FirstClientKind + 19 // request: a client's MemberCall; answer: MemberAnswer
+	KindBackup  = FirstClientKind + 20 // request: BackupCall; answer: BackupPart
+	KindStatus  = FirstFoundKind + 2   // request: empty or JSON; answer: the node's status as JSON
 )
 
-// ManageTime is how long a member tries for a client to do what a MemberCall asks for, before it says that it has no answer yet.
-// It is as long as the cell leader takes for one attempt at a change of members.
+// ManageTime returns how long a member works on a client's MemberCall before it says that it has no
+// answer yet. That is as long as the cell leader takes for one attempt at a change of members.
 func ManageTime(heartbeat time.Duration) time.Duration {
 	return max(5*time.Second, 10*heartbeat) + time.Second
 }
 
 // BackupCall asks for a part of a backup.
 type BackupCall struct {
-	Number uint64 // names the backup, which the member keeps as it was when it began. The client chose it
-	At     uint64 // how many bytes of it have come; 0 begins one
-	Most   uint32 // bytes that the next part may have
+	// Number is an id that the client chose. Under it the member keeps the state as it was when the
+	// backup began.
+	Number uint64
+	At     uint64 // bytes of the backup received so far; 0 begins a backup
+	Most   uint32 // most bytes in the next part
 }
 
-// BackupPart is one.
+// BackupPart is one part of a backup.
 type BackupPart struct {
-	More bool // others follow; after the last one the backup is whole
+	More bool // more parts follow
 	Data []byte
 }
 

@@ -10,7 +10,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// Everybody comes back at once, and has begun to speak before the first one is served: nobody is sent away, whoever else comes.
+// Everybody comes back at once, and has begun to speak before the first one is served: nobody is
+// sent away, whoever else comes.
 func TestCrowd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()
@@ -19,7 +20,7 @@ func TestCrowd(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		const crowd = maxPendingHello + 100
+		const crowd = maxPendingConns + 100
 		var served atomic.Int64
 		for range crowd {
 			c := stranger(t, n, x)

@@ -9,15 +9,15 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// Clients that have nothing to say do not say so all at once: their member's heartbeats would wait behind thousands. Each has a
-// moment that stays its own, at which the cell is awake.
+// Clients that have nothing to say do not say so all at once: their member's heartbeats would wait
+// behind thousands. Each has a moment that stays its own, at which the cell is awake.
 func TestSignsOfLifeAreSpread(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients = 1000
-		s := &Stream{purpose: wire.Client, timeout: clientTimeout}
+		s := &Stream{purpose: wire.Client, timeout: clientStreamTimeout}
 		moments := make(map[time.Time]int)
 		for range clients {
-			at := time.Now().Add(s.aliveIn(true))
+			at := time.Now().Add(s.nextKeepaliveDelay(true))
 			moments[at.Truncate(pace.Tick)]++
 		}
 		for at, n := range moments {
@@ -25,12 +25,12 @@ func TestSignsOfLifeAreSpread(t *testing.T) {
 				t.Errorf("%d of %d speak at %v", n, clients, at)
 			}
 		}
-		time.Sleep(s.aliveIn(true))
-		if d := s.aliveIn(false); d != clientTimeout/aliveFactor {
+		time.Sleep(s.nextKeepaliveDelay(true))
+		if d := s.nextKeepaliveDelay(false); d != clientStreamTimeout/keepalivesPerTimeout {
 			t.Errorf("the next time is after %v", d)
 		}
 		node := &Stream{purpose: wire.Control, timeout: time.Second}
-		if a, b := node.aliveIn(true), node.aliveIn(false); a != b {
+		if a, b := node.nextKeepaliveDelay(true), node.nextKeepaliveDelay(false); a != b {
 			t.Errorf("a node speaks after %v or %v", a, b)
 		}
 	})

@@ -16,14 +16,15 @@ import (
 )
 
 // testNames looks names up with ask, whose goroutines end with the test.
-func testNames(t *testing.T, ask func(ctx context.Context, host string) ([]string, error)) *names {
+func testNames(t *testing.T, ask func(ctx context.Context, host string) ([]string, error)) *resolver {
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	t.Cleanup(func() { cancel(); wg.Wait() })
-	return &names{life: ctx, spawn: func(f func()) bool { wg.Go(f); return true }, ask: ask}
+	return &resolver{ctx: ctx, tryGo: func(f func()) bool { wg.Go(f); return true }, lookupHost: ask}
 }
 
-// Names take 6 s, and each attempt gives up after 2 s. The look-up that the first one began serves the last one.
+// Names take 6 s, and each attempt gives up after 2 s. The look-up that the first one began serves
+// the last one.
 func TestLookupOutlivesItsCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked := 0
@@ -35,7 +36,7 @@ func TestLookupOutlivesItsCaller(t *testing.T) {
 		began := time.Now()
 		for attempt := 1; ; attempt++ {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-			ips, err := n.find(ctx, "web-0")
+			ips, err := n.resolve(ctx, "web-0")
 			cancel()
 			if err == nil {
 				if !slices.Equal(ips, []string{"10.0.0.1"}) || asked != 1 || time.Since(began) != 6*time.Second {
@@ -47,16 +48,16 @@ func TestLookupOutlivesItsCaller(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		time.Sleep(lookupLasts)
-		if _, err := n.find(t.Context(), "web-0"); err != nil || asked != 1 {
+		time.Sleep(lookupTTL)
+		if _, err := n.resolve(t.Context(), "web-0"); err != nil || asked != 1 {
 			t.Errorf("soon afterwards: %d questions, %v", asked, err)
 		}
 		time.Sleep(time.Second)
-		if _, err := n.find(t.Context(), "web-0"); err != nil || asked != 2 {
+		if _, err := n.resolve(t.Context(), "web-0"); err != nil || asked != 2 {
 			t.Errorf("an old answer was used: %d questions, %v", asked, err)
 		}
 		n.forget("web-0")
-		if _, err := n.find(t.Context(), "web-0"); err != nil || asked != 3 {
+		if _, err := n.resolve(t.Context(), "web-0"); err != nil || asked != 3 {
 			t.Errorf("an answer that led nowhere was used: %d questions, %v", asked, err)
 		}
 	})
@@ -71,7 +72,8 @@ type closed struct {
 
 func (c closed) Close() error { c.ended <- c.addr; return nil }
 
-// The first address that answers counts, whatever comes before it in the list. A connection that comes too late is closed.
+// The first address that answers counts, whatever comes before it in the list. A connection that
+// comes too late is closed.
 func TestRaceOfAddresses(t *testing.T) {
 	refused := errors.New("refused")
 	for _, test := range []struct {
@@ -90,7 +92,7 @@ func TestRaceOfAddresses(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ended := make(chan string, len(test.addrs))
 				began := time.Now()
-				conn, err := race(t.Context(), test.addrs, func(ctx context.Context, addr string) (net.Conn, error) {
+				conn, err := dialStaggered(t.Context(), test.addrs, func(ctx context.Context, addr string) (net.Conn, error) {
 					ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 					defer cancel()
 					switch addr {
@@ -121,7 +123,7 @@ func TestRaceOfAddresses(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) { // both answer, the first too late
 		ended := make(chan string, 2)
-		conn, err := race(t.Context(), []string{"a", "b"}, func(_ context.Context, addr string) (net.Conn, error) {
+		conn, err := dialStaggered(t.Context(), []string{"a", "b"}, func(_ context.Context, addr string) (net.Conn, error) {
 			time.Sleep(map[string]time.Duration{"a": time.Second, "b": 100 * time.Millisecond}[addr])
 			return closed{ended: ended, addr: addr}, nil
 		})
@@ -140,7 +142,7 @@ func (l listener) Addr() net.Addr            { return net.TCPAddrFromAddrPort(ne
 
 // Who founds a cell must ask everybody whom the name tells of, and each machine once.
 func TestNamesOfAll(t *testing.T) {
-	many := make([]string, resolveMost+1)
+	many := make([]string, maxResolvedAddrs+1)
 	for i := range many {
 		many[i] = fmt.Sprint("10.0.0.", i)
 	}
@@ -163,9 +165,9 @@ func TestNamesOfAll(t *testing.T) {
 		{"the name service fails", "orders:1", "[::]:1", nil, broken, "", "server misbehaving"},
 		{"too many for a cell", "orders:1", "[::]:1", many, nil, "", "stands for 129 addresses, at most 128"},
 	} {
-		tr := &Transport{ln: listener{c.listen}}
+		tr := &Transport{listener: listener{c.listen}}
 		n := testNames(t, func(context.Context, string) ([]string, error) { return c.ips, c.err })
-		tr.names.life, tr.names.spawn, tr.names.ask = n.life, n.spawn, n.ask
+		tr.resolver.ctx, tr.resolver.tryGo, tr.resolver.lookupHost = n.ctx, n.tryGo, n.lookupHost
 		got, err := tr.Resolve(t.Context(), c.addr)
 		if strings.Join(got, " ") != c.want || (err != nil) != (c.fails != "") || err != nil && !strings.Contains(err.Error(), c.fails) {
 			t.Errorf("%s: %v, %v, want %s%s", c.name, got, err, c.want, c.fails)
@@ -173,7 +175,8 @@ func TestNamesOfAll(t *testing.T) {
 	}
 }
 
-// A name service that hangs is asked once, and keeps its caller no longer than that wants to wait. What it says in the end is used.
+// A name service that hangs is asked once, and keeps its caller no longer than that wants to wait.
+// What it says in the end is used.
 func TestNameServiceHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
@@ -183,7 +186,7 @@ func TestNameServiceHangs(t *testing.T) {
 			return []string{"10.0.0.1"}, ctx.Err()
 		})
 		tr := new(Transport)
-		tr.names.life, tr.names.spawn, tr.names.ask = n.life, n.spawn, n.ask
+		tr.resolver.ctx, tr.resolver.tryGo, tr.resolver.lookupHost = n.ctx, n.tryGo, n.lookupHost
 		for round := range 6 {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second-time.Millisecond)
 			began := time.Now()

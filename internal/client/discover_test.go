@@ -10,8 +10,9 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// Two of three machines were replaced, and a program starts with the old list. The member that is left names the others, and the client
-// lives on when that one is replaced as well: each time it knows the members of the day.
+// Two of three machines were replaced, and a program starts with the old list. The member that is
+// left names the others, and the client lives on when that one is replaced as well: each time it
+// knows the members of the day.
 func TestMembersNameTheOthers(t *testing.T) {
 	for _, retries := range []int{0, 1} {
 		synctest.Test(t, func(t *testing.T) {
@@ -42,7 +43,8 @@ func TestMembersNameTheOthers(t *testing.T) {
 			if at := where(t, r, c, d); at == "" || len(at) > 1 {
 				t.Errorf("with none of the addresses that were configured: asked %q", at)
 			}
-			// All that is left of the configured list is a stranger, of a newer cell that names members of its own.
+			// All that is left of the configured list is a stranger, of a newer cell that names
+			// members of its own.
 			x := newMember(t, net, "old-b", 2, 9)
 			name(x, newMember(t, net, "y", 2, 9), newMember(t, net, "z", 2, 9))
 			time.Sleep(5 * time.Minute)
@@ -53,7 +55,8 @@ func TestMembersNameTheOthers(t *testing.T) {
 	}
 }
 
-// The addresses lead to two cells of three members each. Nobody is believed who names the others of his own.
+// The addresses lead to two cells of three members each. Nobody is believed who names the others of
+// his own.
 func TestStrangersNameNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()

@@ -1,0 +1,210 @@
+package client
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/base/life"
+	"github.com/chubbygo/chubby/internal/base/pace"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+)
+
+// clearHome leaves the Client without a home. The caller holds r.mu.
+func (r *Cell) clearHome() {
+	if r.mu.home != nil {
+		r.mu.home.cancelHome()
+		r.mu.home, r.mu.homeSilent = nil, false
+	}
+}
+
+// homeCtxOf returns the context of a member's current or last period as the home.
+func (r *Cell) homeCtxOf(c *memberConn) context.Context {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return c.homeCtx
+}
+
+// notifyChange wakes the goroutines that wait for a change of the home or the links. The caller
+// holds r.mu.
+func (r *Cell) notifyChange() {
+	close(r.mu.changed)
+	r.mu.changed = make(chan struct{})
+}
+
+// home returns the member to which calls go, or nil. It also returns a channel that is closed when
+// the home may have changed.
+func (r *Cell) home() (*memberConn, <-chan struct{}) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if c := r.mu.home; c != nil && c.stream.Life().Err() == nil {
+		return c, r.mu.changed
+	}
+	return nil, r.mu.changed
+}
+
+// requestHomeCheck asks for a check of the home, after a call got no answer. It does nothing if the
+// home is known to have no contact with a cell leader, because such a home is checked periodically.
+// If thousands of clients asked all members after every attempt, they would keep a busy cell from
+// its election.
+func (r *Cell) requestHomeCheck() {
+	r.mu.Lock()
+	inContact := r.mu.inContact
+	r.mu.Unlock()
+	if inContact {
+		life.Wake(r.checkHome)
+	}
+}
+
+// requestHomeCheckThrottled is requestHomeCheck for slow calls that may still be answered. It does
+// nothing if a check has just found a majority.
+func (r *Cell) requestHomeCheckThrottled() {
+	r.mu.Lock()
+	lately := time.Since(r.mu.quorumSeenAt) < minHomeCheckInterval
+	r.mu.Unlock()
+	if !lately {
+		r.requestHomeCheck()
+	}
+}
+
+// chooseHomeLoop keeps a home that is in contact with a cell leader. Otherwise it takes the first
+// other member that reports contact, which is the nearest. If no member has contact, calls wait at
+// one that can be reached.
+func (r *Cell) chooseHomeLoop() {
+	pause := pace.Pause{Min: minHomeSearchBackoff, Max: maxHomeSearchBackoff}
+	for {
+		var again <-chan time.Time
+		if r.chooseHome() {
+			pause.Reset()
+		} else {
+			again = time.After(pause.Next())
+		}
+		select {
+		case <-r.checkHome:
+		case <-again:
+		case <-r.ctx.Done():
+			return
+		}
+	}
+}
+
+// chooseHome checks the home once, and replaces it if another member is better. It reports whether
+// the home is in contact with a cell leader, or there is no member to ask.
+func (r *Cell) chooseHome() bool {
+	r.followMajorityCell()
+	r.mu.Lock()
+	home := r.mu.home
+	others := slices.DeleteFunc(r.members(), func(c *memberConn) bool { return c == home })
+	r.mu.Unlock()
+	if home != nil {
+		inContact, answered := r.checkContact(r.ctx, home)
+		r.mu.Lock()
+		if r.mu.home == home {
+			silent := !inContact && !answered
+			if r.mu.inContact != inContact || r.mu.homeSilent != silent {
+				r.mu.inContact, r.mu.homeSilent, r.mu.homeChangedAt = inContact, silent, time.Now()
+				r.notifyChange() // postponed addresses may be needed now
+			}
+		}
+		if inContact {
+			home.failedKeepAlives = 0
+		}
+		r.mu.Unlock()
+		if inContact {
+			return true
+		}
+		if r.reachesOnlyOneMember() {
+			life.Wake(home.link.checkStream)
+		}
+	}
+	if len(others) == 0 {
+		return home == nil
+	}
+	type outcome struct {
+		c                   *memberConn
+		inContact, answered bool
+	}
+	ctx, cancel := context.WithCancel(r.ctx)
+	defer cancel()
+	outcomes := make(chan outcome, len(others))
+	for _, c := range others {
+		if !r.TryGo(func() {
+			inContact, answered := r.checkContact(ctx, c)
+			outcomes <- outcome{c, inContact, answered}
+		}) {
+			return false
+		}
+	}
+	var noContact []*memberConn
+	for range others {
+		o := <-outcomes
+		if o.inContact && r.makeHome(o.c, true) {
+			return true
+		}
+		if o.answered {
+			noContact = append(noContact, o.c)
+		}
+	}
+	if c, _ := r.home(); c == nil { // no member has contact, so calls wait at a reachable one
+		for _, c := range append(noContact, home) {
+			if c != nil && r.makeHome(c, false) {
+				break
+			}
+		}
+	}
+	return false
+}
+
+// checkContact asks a member whether it is in contact with a cell leader. It also reports whether
+// the member answered.
+func (r *Cell) checkContact(ctx context.Context, c *memberConn) (checkContact, answered bool) {
+	asked := time.Now()
+	t, err := callAndDecode(ctx, c, wire.KindContact, nil, contactTimeout, wire.ParseContact)
+	if err != nil {
+		answered = remoteErrorOf(err) != nil
+		if !answered && ctx.Err() == nil {
+			life.Wake(c.link.checkStream)
+		}
+		return false, answered
+	}
+	if !t.InContact {
+		return false, true
+	}
+	r.mu.Lock()
+	r.mu.quorumSeenAt = asked
+	// Three hops: to the member, to the leader, to a majority.
+	r.mu.quorumRoundTrip = 3 * time.Since(asked)
+	r.mu.Unlock()
+	return true, true
+}
+
+// makeHome makes c the home, and reports whether that succeeded. It first has c track the Client's
+// sessions, so that no later grant is missed. Then the waiting calls check for grants that they
+// missed before. The old home is cleared before the sessions are listed, so that no call begins to
+// wait there under a session that c does not track.
+//
+// A member that refuses is busy, and is left alone for a while. Its stream stays open, because
+// earlier calls may still run on it.
+func (r *Cell) makeHome(c *memberConn, inContact bool) bool {
+	owner := *r.owner.Load()
+	r.mu.Lock()
+	r.clearHome()
+	r.mu.Unlock()
+	for _, part := range wire.SplitKeepAlive(wire.KeepAlive{Sessions: owner.Sessions()}) {
+		if _, err := c.call(r.ctx, wire.KindTrack, wire.AppendKeepAlive(nil, &part), wire.CallTime); err != nil {
+			r.opts.Logger.Debug("a member does not take this client", "addr", c.addr, "err", err)
+			return false
+		}
+	}
+	r.mu.Lock()
+	live := r.isInOwnCellLocked(c) && c.stream.Life().Err() == nil
+	if live {
+		r.mu.home, r.mu.inContact, r.mu.homeSilent, r.mu.homeChangedAt = c, inContact, false, time.Now()
+		c.homeCtx, c.cancelHome = context.WithCancel(c.stream.Life())
+		r.notifyNewConn()
+	}
+	r.notifyChange()
+	r.mu.Unlock()
+	owner.Review()
+	return live
+}
