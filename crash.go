@@ -16,9 +16,12 @@ import (
 // [Options.ReleaseOnCrash].
 type CrashStatus struct {
 	Set       bool     // the process has ReleaseOnCrash
-	Covered   bool     // if it crashed now, its sessions would not wait for their leases
+	Covered   bool     // if the process crashed now, its sessions would not wait for their leases
 	Lifelines []string // IDs of the members that would learn of the crash
-	Trouble   string   // why it is not covered, such as "to b, c: a proxy or NAT is in between"; "" if it is, or not Set
+
+	// Trouble says why the process is not covered, such as "to b, c: a proxy or NAT is in between".
+	// It is "" if the process is covered, or if Set is false.
+	Trouble string
 }
 
 // CrashStatus tells whether a crash of this process would end the Client's sessions at once. The
@@ -28,8 +31,8 @@ type CrashStatus struct {
 // The only voter of a cell is covered without lifelines: its cell stops with it.
 func (c *Client) CrashStatus() CrashStatus { return c.onCrash.status(c.stopped()) }
 
-// crashRelease is what a Client with ReleaseOnCrash has. For other Clients it is nil, and its
-// methods do nothing.
+// crashRelease holds the lifelines of a Client with ReleaseOnCrash. For other Clients it is nil,
+// and its methods do nothing.
 type crashRelease struct {
 	holder *lifeline.Holder
 	member *member.Node // nil for a dialled Client
@@ -66,7 +69,8 @@ func (n *Node) newCrashRelease() *crashRelease {
 	return &crashRelease{holder: holder, member: n.member}
 }
 
-// startCrashRelease is called when raft runs.
+// startCrashRelease begins to keep lifelines and to end the sessions of an earlier process. It
+// is called when raft runs.
 func (n *Node) startCrashRelease() {
 	if n.crash == nil {
 		return
@@ -79,8 +83,9 @@ func (n *Node) startCrashRelease() {
 	})
 }
 
-// prepareOpening comes before the command that opens a session. So a program that was restarted
-// does not find its own earlier locks in the way, even with TryLock.
+// prepareOpening marks the command that opens a session with the node's nonce, and first ends the
+// sessions of an earlier process. So a restarted program is not blocked by its own earlier locks,
+// even with TryLock.
 func (r *crashRelease) prepareOpening(ctx context.Context, opening *command.Command) error {
 	if r == nil || r.member == nil {
 		return nil
@@ -102,13 +107,15 @@ func (r *crashRelease) removeSession(s *Session) {
 }
 
 // watchLifeline is this member's end of the lifeline of another process, whatever this node's own
-// options are. It returns when the lifeline has ended, and the cell has acted on a proof.
+// options are. It returns when the lifeline has ended and, if there is a proof, the cell has acted
+// on it.
 func (n *Node) watchLifeline(ctx context.Context, from transport.PeerInfo, c lifeline.Conn) {
 	principal, clientHost := from.ID, ""
 	if from.ID == "" {
 		principal = n.clients.Principal(from)
 		clientHost, _, _ = net.SplitHostPort(from.Addr)
 	}
+	n.member.WatchLeaderRelease(n.lifelines.SetOlderLeader)
 	proof, err := n.lifelines.Watch(c, clientHost)
 	if err != nil {
 		n.log.Debug("a lifeline has ended without a proof", "from", from.Addr, "err", err)

@@ -19,12 +19,12 @@ import (
 // A fault is something that happens to a holder that lives.
 type fault struct {
 	name      string
-	needs     string // a program
+	needs     string // the program that the fault needs, or ""
 	sandboxed bool   // the holder runs in gVisor
-	trouble   string // why the holder is not covered; "" = it is
+	trouble   string // why the holder is not covered; "" if it is covered
 
-	// prepare runs before any worker does, and returns what happens when the holder leads.
-	prepare func(l *lab, machine string) (strike func(holder *process) (undo func()))
+	// prepare runs before any worker starts. It returns the function that injects the fault.
+	prepare func(l *lab, machine string) (inject func(holder *process) (undo func()))
 }
 
 const inBetween = "a proxy or NAT is in between"
@@ -40,55 +40,52 @@ var faults = []fault{
 	{name: "gvisor", needs: "runsc", sandboxed: true, trouble: "the kernel does not sign", prepare: restartProxies},
 }
 
-// harass lets a fault strike the elected process, and fails if the cell takes that process for dead.
-func harass(l *lab, f fault, dialled bool) string {
+// injectFault applies a fault to the elected process, and fails if the cell takes that process for
+// dead.
+func injectFault(l *lab, f fault, dialled bool) string {
 	if _, err := exec.LookPath(f.needs); f.needs != "" && err != nil {
-		return skipped + "the program " + f.needs + " is missing"
+		skip("the program %s is missing", f.needs)
 	}
 	if f.sandboxed {
 		if err := l.chooseSandboxNetwork(); err != nil {
-			return skipped + err.Error()
+			skip("%v", err)
 		}
 	}
 	own := settings{Machine: "a", Client: dialled, Sandboxed: f.sandboxed}
 	if dialled {
 		own.Machine = "x"
 	}
-	strike := f.prepare(l, own.Machine)
+	inject := f.prepare(l, own.Machine)
 	holder := l.start(own)
 	if dialled {
 		l.start(settings{Machine: "a"})
 	}
 	standby, third := l.start(settings{Machine: "b"}), l.start(settings{Machine: "c"})
-	holder.tell(orderCampaign)
+	holder.sendOrder(orderCampaign)
 	l.nextLeader()
-	standby.tell(orderCampaign)
-	await("the standby", func() bool { return standby.ask(orderStatus).Waiters == 1 })
+	standby.sendOrder(orderCampaign)
+	await("the standby", func() bool { return standby.query(orderStatus).Waiters == 1 })
 	if f.trouble == "" {
 		holder.awaitLifelines()
 	} else {
-		for end := time.Now().Add(patience / 3); ; time.Sleep(10 * time.Millisecond) {
-			s := holder.ask(orderStatus).Crash
-			if s.Covered || strings.Contains(s.Trouble, f.trouble) { // if it is covered, see what comes of it
-				break
-			}
-			if time.Now().After(end) {
-				fail("the holder says %q, not %q", s.Trouble, f.trouble)
-			}
-		}
+		// If the holder wrongly says that it is covered, the fault shows what comes of that.
+		await("the holder to say: "+f.trouble, func() bool {
+			s := holder.query(orderStatus).Crash
+			return s.Covered || strings.Contains(s.Trouble, f.trouble)
+		})
 	}
 
 	watch := 16 * time.Second // past the lease
 	if *short {
 		watch = 3 * time.Second
 	}
-	struck := time.Now()
-	undo := strike(holder)
+	injected := time.Now()
+	undo := inject(holder)
 	text := fmt.Sprintf("the holder still leads after %v", watch)
 	kept := true
 	select {
 	case next := <-l.leaders:
-		took := next.since.Sub(struck).Round(time.Millisecond)
+		took := next.since.Sub(injected).Round(time.Millisecond)
 		if took < provedWithin {
 			fail("A LIVING HOLDER WAS TAKEN FOR DEAD: the next one led after %v", took)
 		}
@@ -96,11 +93,11 @@ func harass(l *lab, f fault, dialled bool) string {
 	case <-time.After(watch):
 	}
 	undo()
-	if standby.ask(orderStatus).Crashed+third.ask(orderStatus).Crashed > 0 {
+	if standby.query(orderStatus).Crashed+third.query(orderStatus).Crashed > 0 {
 		fail("A LIVING HOLDER WAS TAKEN FOR DEAD: a session has ended as crashed")
 	}
 	if f.trouble != "" {
-		s := holder.ask(orderStatus).Crash
+		s := holder.query(orderStatus).Crash
 		if s.Covered {
 			fail("the holder says that it is covered")
 		}
@@ -115,71 +112,78 @@ func harass(l *lab, f fault, dialled bool) string {
 	}
 	// The fault has not simply ended the lifelines for good: a real death is still proved.
 	killed := time.Now()
-	check(holder.cmd.Process.Kill())
+	holder.signal(syscall.SIGKILL)
 	took := l.nextLeader().since.Sub(killed).Round(time.Millisecond)
-	if took > provedWithin {
+	standby.awaitProvedCrash(0)
+	if took > provedWithin && !*short {
 		fail("%s, but its death afterwards took %v to tell", text, took)
 	}
 	return fmt.Sprintf("%s; killed, it is replaced in %v", text, took)
 }
 
-func nothing() {}
+func undoNothing() {}
 
 func freeze(*lab, string) func(*process) func() {
 	return func(holder *process) func() {
-		check(holder.cmd.Process.Signal(syscall.SIGSTOP))
-		return func() { check(holder.cmd.Process.Signal(syscall.SIGCONT)) }
+		holder.signal(syscall.SIGSTOP)
+		return func() { holder.signal(syscall.SIGCONT) }
 	}
 }
 
 func cutOff(_ *lab, machine string) func(*process) func() {
 	return func(*process) func() {
-		sh("ip link set to-%s down", machine)
-		return func() { sh("ip link set to-%s up", machine) }
+		mustRunShell("ip link set to-%s down", machine)
+		return func() { mustRunShell("ip link set to-%s up", machine) }
 	}
 }
 
 func closeDescriptors(*lab, string) func(*process) func() {
 	return func(holder *process) func() {
-		if closed := holder.ask(orderClose).Closed; closed != 2 {
+		if closed := holder.query(orderClose).Closed; closed != 2 {
 			fail("the holder has closed %d descriptors of lifelines, not 2", closed)
 		}
-		return nothing
+		return undoNothing
 	}
 }
 
 // destroySockets has the holder's own kernel abort its connections.
 func destroySockets(_ *lab, machine string) func(*process) func() {
 	return func(*process) func() {
-		sh("ip netns exec %s ss -K -t dport = %s", machine, port)
-		return nothing
+		if err := runShell("ip netns exec %s ss -K -t dport = %s", machine, port); err != nil {
+			skip("%v", err)
+		}
+		return undoNothing
 	}
 }
 
 func forgeSegments(_ *lab, machine string) func(*process) func() {
 	f := startForger("to-" + machine)
 	return func(*process) func() {
-		before := droppedUnsigned()
-		if f.forge(subnet(machine)+".2") == 0 {
-			fail("the router has seen no signed connection")
-		}
-		await("the members' kernels to drop the forgeries", func() bool { return droppedUnsigned() > before })
-		return nothing
+		before := countDroppedUnsigned()
+		await("the members' kernels to drop the forgeries", func() bool {
+			return f.forge(subnet(machine)+".2") > 0 && countDroppedUnsigned() > before
+		})
+		return undoNothing
 	}
 }
 
-// forgeBehindNAT plays a NAT that gives up its connections, and says so in the holder's name.
+// forgeBehindNAT simulates a NAT that drops its connections, and sends FINs and resets in the
+// holder's name.
 func forgeBehindNAT(_ *lab, machine string) func(*process) func() {
-	sh(`nft 'add table ip nat; add chain ip nat out { type nat hook postrouting priority 100; }
+	err := runShell(`nft 'add table ip nat; add chain ip nat out { type nat hook postrouting priority 100; }
 		add rule ip nat out ip saddr %s.2 masquerade'`, subnet(machine))
+	if err != nil {
+		skip("%v", err)
+	}
 	f := startForger("to-b")
 	return func(*process) func() {
 		f.forge(subnet("b") + ".1")
-		return nothing
+		return undoNothing
 	}
 }
 
-// restartProxies puts a proxy on the router in front of each member. A restart closes all its connections.
+// restartProxies puts a proxy on the router in front of each member. A restart closes all its
+// connections.
 func restartProxies(l *lab, _ string) func(*process) func() {
 	var mu sync.Mutex
 	var conns []net.Conn
@@ -213,34 +217,41 @@ func restartProxies(l *lab, _ string) func(*process) func() {
 		for _, c := range conns {
 			_ = c.Close()
 		}
-		return nothing
+		return undoNothing
 	}
 }
 
-// chooseSandboxNetwork prefers gVisor's own network stack. Older versions refuse it on new kernels; then
-// the sandbox uses the stack of its machine, and gVisor still answers the socket options.
+// chooseSandboxNetwork prefers gVisor's own network stack. Older versions refuse it on new kernels;
+// then the sandbox uses the stack of its machine, and gVisor still answers the socket options.
 func (l *lab) chooseSandboxNetwork() (err error) {
-	for _, l.sandboxNetwork = range []string{"sandbox", "host"} {
-		var out []byte
-		out, err = l.sandbox("y", []string{"/bin/true"}).CombinedOutput()
+	for _, network := range []string{"sandbox", "host"} {
+		l.sandboxNetwork = network
+		var out strings.Builder
+		// The trial runs this program, which needs more of gVisor than a small one does.
+		cmd := l.sandboxCommand("y", []string{must(os.Executable()), "-h"})
+		cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &out, &out, time.Second
+		if err = cmd.Start(); err == nil {
+			timeout := time.AfterFunc(waitTimeout, func() { _ = cmd.Process.Kill() })
+			err = cmd.Wait()
+			timeout.Stop()
+		}
 		if err == nil {
 			return nil
 		}
-		err = fmt.Errorf("gVisor does not start here: %w: %s", err, out)
+		err = fmt.Errorf("gVisor does not start here: %w: %s", err, out.String())
 	}
 	return err
 }
 
-// sandbox returns the command that runs args in gVisor, on a machine.
-func (l *lab) sandbox(machine string, args []string) *exec.Cmd {
-	dir := l.dir
+// sandboxCommand returns the command that runs args in gVisor, on a machine.
+func (l *lab) sandboxCommand(machine string, args []string) *exec.Cmd {
 	type object = map[string]any
-	bundle := filepath.Join(dir, "bundle-"+machine)
+	bundle := filepath.Join(l.dir, "bundle-"+machine)
 	check(os.MkdirAll(bundle, 0o700))
 	spec := object{
 		"ociVersion": "1.0.0",
 		"root":       object{"path": "/", "readonly": true},
-		"mounts":     []object{{"type": "bind", "source": dir, "destination": dir, "options": []string{"rw"}}},
+		"mounts":     []object{{"type": "bind", "source": l.dir, "destination": l.dir, "options": []string{"rw"}}},
 		"process":    object{"args": args, "cwd": "/"},
 		"linux":      object{"namespaces": []object{{"type": "network", "path": "/run/netns/" + machine}}},
 	}

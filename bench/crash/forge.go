@@ -17,16 +17,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// forger is a middlebox on the lab's router that ends connections by segments of its own, with the
-// right numbers.
+// forger is a middlebox on the lab's router that ends connections with forged segments that have
+// the right sequence numbers.
 type forger struct {
 	mu    sync.Mutex
-	flows map[flow]position // towards the members
+	flows map[flow]position // the TCP flows towards the members
 }
 
 type flow struct{ from, to netip.AddrPort }
 
-// position is where a flow stands.
+// position has the next sequence numbers of a flow, and says whether the flow is signed.
 type position struct {
 	seq, ack uint32
 	signed   bool
@@ -46,22 +46,28 @@ var be = binary.BigEndian
 // startForger begins to follow the connections on one of the router's interfaces.
 func startForger(device string) *forger {
 	all := binary.NativeEndian.Uint16(be.AppendUint16(nil, unix.ETH_P_ALL))
-	tap := must(unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0))
-	check(unix.SetsockoptInt(tap, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 8<<20))
+	tap, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err == nil {
+		err = unix.SetsockoptInt(tap, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 8<<20)
+	}
+	if err != nil {
+		skip("the router cannot capture packets: %v", err)
+	}
 	check(unix.Bind(tap, &unix.SockaddrLinklayer{Protocol: all, Ifindex: must(net.InterfaceByName(device)).Index}))
 	f := &forger{flows: make(map[flow]position)}
 	go func() {
 		packet := make([]byte, 128)
 		for {
-			if n, _ := unix.Read(tap, packet); n >= 2*headerBytes && packet[0] == 0x45 && packet[9] == unix.IPPROTO_TCP {
-				f.note(packet[:n])
+			n, _ := unix.Read(tap, packet)
+			if n >= 2*headerBytes && packet[0] == 0x45 && packet[9] == unix.IPPROTO_TCP {
+				f.recordPacket(packet[:n])
 			}
 		}
 	}()
 	return f
 }
 
-func (f *forger) note(packet []byte) {
+func (f *forger) recordPacket(packet []byte) {
 	tcp := packet[headerBytes:]
 	key := flow{
 		from: netip.AddrPortFrom(netip.AddrFrom4([4]byte(packet[12:])), be.Uint16(tcp)),
@@ -74,7 +80,7 @@ func (f *forger) note(packet []byte) {
 	at := position{
 		seq:    be.Uint32(tcp[4:]) + uint32(int(be.Uint16(packet[2:]))-headerBytes-header),
 		ack:    be.Uint32(tcp[8:]),
-		signed: header > headerBytes+2 && tcp[headerBytes+2] == optionMD5, // Linux puts it first, after two NOPs
+		signed: header > headerBytes+2 && tcp[headerBytes+2] == optionMD5, // the first option, after two NOPs
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -96,7 +102,8 @@ func (f *forger) forge(host string) (signed int) {
 	for _, flags := range []byte{flagFIN | flagACK, flagRST} {
 		for key, at := range flows {
 			for _, options := range [][]byte{nil, wrongSignature} {
-				check(unix.Sendto(out, segment(key, at, flags, options), 0, &unix.SockaddrInet4{Addr: key.to.Addr().As4()}))
+				to := &unix.SockaddrInet4{Addr: key.to.Addr().As4()}
+				check(unix.Sendto(out, buildPacket(key, at, flags, options), 0, to))
 			}
 		}
 		time.Sleep(300 * time.Millisecond) // a reset right behind a FIN would hide that the FIN was believed
@@ -109,8 +116,8 @@ func (f *forger) forge(host string) (signed int) {
 	return signed
 }
 
-// segment returns an IP packet. The kernel fills in its length and checksum.
-func segment(key flow, at position, flags byte, options []byte) []byte {
+// buildPacket returns an IP packet with a TCP segment. The kernel fills in its length and checksum.
+func buildPacket(key flow, at position, flags byte, options []byte) []byte {
 	tcp := be.AppendUint16(be.AppendUint16(nil, key.from.Port()), key.to.Port())
 	tcp = be.AppendUint32(be.AppendUint32(tcp, at.seq), at.ack)
 	tcp = append(tcp, byte((headerBytes+len(options))/4<<4), flags, 1, 0, 0, 0, 0, 0)
@@ -127,11 +134,12 @@ func segment(key flow, at position, flags byte, options []byte) []byte {
 	return slices.Concat([]byte{0x45, 0, 0, 0, 0, 0, 0, 0, 64, unix.IPPROTO_TCP, 0, 0}, addrs, tcp)
 }
 
-// droppedUnsigned is how many segments the kernel has dropped on two members' machines for lack of a
-// signature. It shows that forgeries came as far as the lifelines.
-func droppedUnsigned() (dropped int) {
+// countDroppedUnsigned returns how many segments the kernel has dropped on two members' machines
+// for lack of a signature. It shows that forgeries came as far as the lifelines.
+func countDroppedUnsigned() (dropped int) {
 	for _, machine := range []string{"b", "c"} {
-		lines := strings.Split(string(must(exec.Command("ip", "netns", "exec", machine, "cat", "/proc/net/netstat").Output())), "\n")
+		netstat := must(exec.Command("ip", "netns", "exec", machine, "cat", "/proc/net/netstat").Output())
+		lines := strings.Split(string(netstat), "\n")
 		names, values := strings.Fields(lines[0]), strings.Fields(lines[1])
 		dropped += must(strconv.Atoi(values[slices.Index(names, "TCPMD5NotFound")]))
 	}

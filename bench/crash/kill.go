@@ -9,14 +9,17 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 )
 
 const (
-	// provedWithin tells a proof from the default lease, which frees no lock in less than 9 s.
+	// provedWithin is the longest time that a successor may take after a proved crash. The default
+	// lease frees no lock in less than 9 s. With -short, the machine may be too busy for this
+	// bound.
 	provedWithin = 6 * time.Second
 
-	// The medians are judged only from so many kills on.
+	// killsToJudge is the number of kills from which the medians must meet their bounds.
 	killsToJudge    = 100
 	medianMax       = 50 * time.Millisecond
 	medianMaxLeader = 400 * time.Millisecond // if the dead process also led the cell
@@ -27,10 +30,13 @@ func killElected(l *lab, dialled bool) string {
 	members := l.startMembers()
 	candidates := members
 	if dialled {
-		candidates = []*process{l.start(settings{Machine: "x", Client: true}), l.start(settings{Machine: "y", Client: true})}
+		candidates = []*process{
+			l.start(settings{Machine: "x", Client: true}),
+			l.start(settings{Machine: "y", Client: true}),
+		}
 	}
 	for _, p := range candidates {
-		p.tell(orderCampaign)
+		p.sendOrder(orderCampaign)
 	}
 	ways, note := []string{"SIGKILL", "panic", "OOM kill"}, ""
 	cgroup, err := makeCgroup(l.dir)
@@ -45,27 +51,33 @@ func killElected(l *lab, dialled bool) string {
 		var cell report
 		for _, m := range members {
 			await("the candidates", func() bool {
-				cell = m.ask(orderStatus)
+				cell = m.query(orderStatus)
 				return cell.Ready && cell.Waiters == len(candidates)-1
 			})
 		}
+		survivor := members[0]
+		if survivor == elected {
+			survivor = members[1]
+		}
+		crashedBefore := survivor.query(orderStatus).Crashed
 		way := ways[i%len(ways)]
 		died := time.Now()
 		switch way {
 		case "SIGKILL":
-			check(elected.cmd.Process.Kill())
+			elected.signal(syscall.SIGKILL)
 		case "panic":
-			elected.tell(orderPanic)
+			elected.sendOrder(orderPanic)
 		default:
 			check(os.WriteFile(cgroup+"/cgroup.procs", []byte(strconv.Itoa(elected.cmd.Process.Pid)), 0))
-			elected.tell(orderAllocate)
+			elected.sendOrder(orderAllocate)
 		}
 		next := l.nextLeader()
 		if way == "OOM kill" {
 			died = time.Unix(0, l.board.alive.Load())
 		}
 		took := next.since.Sub(died)
-		if took > provedWithin {
+		survivor.awaitProvedCrash(crashedBefore)
+		if took > provedWithin && !*short {
 			fail("kill %d (%s): the next one led after %v", i+1, way, took)
 		}
 		if cell.CellLeader == elected.Machine {
@@ -75,7 +87,7 @@ func killElected(l *lab, dialled bool) string {
 		}
 		<-elected.ended
 		again := l.start(elected.settings)
-		again.tell(orderCampaign)
+		again.sendOrder(orderCampaign)
 		candidates[slices.Index(candidates, elected)] = again
 		elected = next.process
 	}
@@ -106,23 +118,31 @@ func summarize(times []time.Duration) string {
 		return "no kills"
 	}
 	const unit = 100 * time.Microsecond
-	return fmt.Sprintf("median %v, at most %v, in %d kills", median(times).Round(unit), slices.Max(times).Round(unit), len(times))
+	return fmt.Sprintf("median %v, at most %v, in %d kills",
+		median(times).Round(unit), slices.Max(times).Round(unit), len(times))
 }
 
-// cgroupOf returns the path of a lab's memory cgroup, and its files with their values. With cgroup v1
-// it lies inside the cgroup of this process. Version 2 allows no limits below a cgroup with processes.
+// cgroupOf returns the path of a lab's memory cgroup, and its files with their values. With cgroup
+// v1 it lies inside the cgroup of this process. Version 2 allows no limits below a cgroup with
+// processes.
 func cgroupOf(dir string) (path string, limits [][2]string) {
 	const limit = "16M"
 	own, _ := os.ReadFile("/proc/self/cgroup")
 	for line := range strings.Lines(string(own)) {
 		if _, parent, ok := strings.Cut(strings.TrimSpace(line), ":memory:"); ok {
 			path = filepath.Join("/sys/fs/cgroup/memory", parent, filepath.Base(dir))
-			return path, [][2]string{{"memory.limit_in_bytes", limit}, {"memory.swappiness", "0"}, {"memory.oom_control", "0"}}
+			return path, [][2]string{
+				{"memory.limit_in_bytes", limit},
+				{"memory.swappiness", "0"},
+				{"memory.oom_control", "0"},
+			}
 		}
 	}
-	return filepath.Join("/sys/fs/cgroup", filepath.Base(dir)), [][2]string{{"memory.max", limit}, {"memory.swap.max", "0"}}
+	path = filepath.Join("/sys/fs/cgroup", filepath.Base(dir))
+	return path, [][2]string{{"memory.max", limit}, {"memory.swap.max", "0"}}
 }
 
+// makeCgroup makes a lab's memory cgroup, and tests that a process can enter it.
 func makeCgroup(dir string) (string, error) {
 	path, limits := cgroupOf(dir)
 	if err := os.Mkdir(path, 0o755); err != nil {
@@ -137,23 +157,24 @@ func makeCgroup(dir string) (string, error) {
 			return "", err
 		}
 	}
-	return path, nil
+	return path, runShell("echo $$ > %q", filepath.Join(path, "cgroup.procs"))
 }
 
-// removeCgroup is called when the lab has ended. Most labs have made none.
+// removeCgroup removes the cgroup of a lab that has ended, if the lab made one.
 func removeCgroup(dir string) {
 	path, _ := cgroupOf(dir)
 	_ = os.Remove(path)
 }
 
-// measureMemory compares what a crowd of dialled clients costs the members, without and with lifelines.
+// measureMemory compares what a crowd of dialled clients costs the members, without and with
+// lifelines.
 func measureMemory(l *lab) string {
-	const most = 20_000 // bytes for each client
+	const bytesPerClientMax = 20_000
 	var resident [2]int
 	for i, uncovered := range []bool{true, false} {
 		members := l.startMembers()
 		crowd := l.start(settings{Machine: "x", Client: true, Crowd: *clients - 1, Uncovered: uncovered})
-		crowd.ask(orderStatus)
+		crowd.query(orderStatus)
 		want := 2 * len(members)
 		if !uncovered {
 			want += 2 * *clients
@@ -161,23 +182,24 @@ func measureMemory(l *lab) string {
 		await("all lifelines", func() bool {
 			armed := 0
 			for _, m := range members {
-				armed += m.ask(orderStatus).Lifelines
+				armed += m.query(orderStatus).Lifelines
 			}
 			return armed == want
 		})
 		for _, m := range members {
-			resident[i] += m.ask(orderMemory).Resident
+			resident[i] += m.query(orderMemory).Resident
 		}
 		for _, p := range append(members, crowd) {
-			check(p.cmd.Process.Kill())
+			p.signal(syscall.SIGKILL)
 			<-p.ended
 			check(os.RemoveAll(filepath.Join(l.dir, p.Machine)))
 		}
 	}
 	more := resident[1] - resident[0]
-	text := fmt.Sprintf("%d clients: the three members together have %.1f MB resident without lifelines, and %.1f MB more with them",
+	text := fmt.Sprintf("%d clients: the three members together have %.1f MB resident without lifelines, "+
+		"and %.1f MB more with them",
 		*clients, float64(resident[0])/1e6, float64(more)/1e6)
-	if *clients >= 1000 && more > most**clients {
+	if *clients >= 1000 && more > *clients*bytesPerClientMax {
 		fail("%s", text)
 	}
 	return text

@@ -1,10 +1,11 @@
 //go:build linux
 
-// Crash kills holders with ReleaseOnCrash, and harasses holders that live. See README.md.
+// Crash kills holders with ReleaseOnCrash, and injects faults into holders that live. See
+// README.md.
 //
 // The program runs in three roles. As the command, it starts one lab for each case. A lab is the
-// router of a network of its own, and starts workers on the machines behind it. A worker is a member
-// of the cell or a dialled client.
+// router of a network of its own, and starts workers on the machines behind it. A worker is a
+// member of the cell or a dialled client.
 package main
 
 import (
@@ -29,7 +30,7 @@ var (
 	work    = flag.String("worker", "", "for the program itself: be a worker with these settings")
 )
 
-// A trial is one case. It returns what it has seen, for people.
+// A trial is one case. Its function returns the result as text for people.
 type trial struct {
 	name string
 	run  func(*lab) string
@@ -43,7 +44,8 @@ func trials() []trial {
 	for i, f := range faults {
 		for j, kind := range []string{"member", "client"} {
 			if !*short || i%2 == j {
-				all = append(all, trial{f.name + "/" + kind, func(l *lab) string { return harass(l, f, kind == "client") }})
+				run := func(l *lab) string { return injectFault(l, f, kind == "client") }
+				all = append(all, trial{f.name + "/" + kind, run})
 			}
 		}
 	}
@@ -68,7 +70,7 @@ func main() {
 	case *labOf != "":
 		runLab(*labOf)
 	default:
-		if why := unfit(); why != "" {
+		if why := whyNoLab(); why != "" {
 			fmt.Println("crash: skipped, because", why)
 		} else if !runTrials(chosen) {
 			os.Exit(1)
@@ -76,38 +78,38 @@ func main() {
 	}
 }
 
-// unfit says why no case can run here, or "".
-func unfit() string {
+// whyNoLab returns why no case can run on this machine, or "". It builds a lab to find out.
+func whyNoLab() string {
 	if os.Geteuid() != 0 {
 		return "network namespaces take root"
 	}
 	if _, err := exec.LookPath("ip"); err != nil {
 		return "the program ip is missing (iproute2)"
 	}
-	probe := exec.Command("ip", "link", "add", "left", "type", "veth", "peer", "name", "right")
-	probe.SysProcAttr = isolated()
-	if out, err := probe.CombinedOutput(); err != nil {
-		return fmt.Sprintf("this machine makes no network namespaces: %v %s", err, out)
+	if out, err := startLab(probeCase); err != nil {
+		return "this machine cannot run a lab: " + out
 	}
 	return ""
 }
 
-// isolated gives a process a network, mounts and process IDs of its own. All that it starts ends with it.
-func isolated() *syscall.SysProcAttr {
+// newNamespaces gives a process its own network, mounts and process IDs. When that process
+// ends, the kernel kills all processes that it has started.
+func newNamespaces() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{
 		Cloneflags:   syscall.CLONE_NEWNET | syscall.CLONE_NEWPID,
 		Unshareflags: syscall.CLONE_NEWNS,
 		Pdeathsig:    syscall.SIGKILL,
+		Setsid:       true, // so that no signal of job control reaches a frozen worker
 	}
 }
 
-// runTrials reports whether there were cases, and all of them passed.
+// runTrials runs the chosen cases. It reports whether at least one ran and none failed.
 func runTrials(chosen *regexp.Regexp) bool {
-	atOnce := 1 // so that cases do not disturb each other's times
+	parallel := 1 // so that cases do not disturb each other's times
 	if *short {
-		atOnce = 4
+		parallel = 4
 	}
-	places := make(chan struct{}, atOnce)
+	semaphore := make(chan struct{}, parallel)
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	ran, failed := 0, 0
@@ -116,9 +118,9 @@ func runTrials(chosen *regexp.Regexp) bool {
 			continue
 		}
 		ran++
-		places <- struct{}{}
+		semaphore <- struct{}{}
 		wg.Go(func() {
-			defer func() { <-places }()
+			defer func() { <-semaphore }()
 			out, err := startLab(t.name)
 			mu.Lock()
 			defer mu.Unlock()
@@ -129,7 +131,8 @@ func runTrials(chosen *regexp.Regexp) bool {
 			} else if strings.HasPrefix(out, skipped) {
 				verdict = "skip"
 			}
-			fmt.Printf("%-4s %-18s %s\n", verdict, t.name, strings.ReplaceAll(out, "\n", "\n"+strings.Repeat(" ", 24)))
+			indented := strings.ReplaceAll(out, "\n", "\n"+strings.Repeat(" ", 24))
+			fmt.Printf("%-4s %-18s %s\n", verdict, t.name, indented)
 		})
 	}
 	wg.Wait()
@@ -141,7 +144,7 @@ func runTrials(chosen *regexp.Regexp) bool {
 
 // startLab runs one case in namespaces of its own, and returns what it printed.
 func startLab(name string) (string, error) {
-	runtime.LockOSThread() // Pdeathsig goes by the thread
+	runtime.LockOSThread() // Pdeathsig fires when the starting thread ends
 	defer runtime.UnlockOSThread()
 	dir, err := os.MkdirTemp("", "chubby-crash-")
 	if err != nil {
@@ -154,7 +157,7 @@ func startLab(name string) (string, error) {
 		return err.Error(), err
 	}
 	cmd := exec.Command(self, append([]string{"-lab", name}, os.Args[1:]...)...)
-	cmd.Dir, cmd.SysProcAttr = dir, isolated()
+	cmd.Dir, cmd.SysProcAttr = dir, newNamespaces()
 	out, err := cmd.CombinedOutput()
 	if err != nil && len(out) == 0 {
 		return err.Error(), err

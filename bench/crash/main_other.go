@@ -1,6 +1,7 @@
 //go:build !linux
 
-// Crash kills holders with ReleaseOnCrash, and harasses holders that live. See README.md.
+// Crash kills holders with ReleaseOnCrash, and injects faults into holders that live. See
+// README.md.
 package main
 
 import "fmt"

@@ -65,7 +65,8 @@ func openCell(b *testing.B, option bool) *chubby.Node {
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		for _, n := range nodes {
 			s := n.Status()
-			if s.Ready && s.Role == chubby.RoleFollower && (!option || runtime.GOOS != "linux" || len(s.Crash.Lifelines) == 2) {
+			settled := !option || runtime.GOOS != "linux" || len(s.Crash.Lifelines) == 2
+			if s.Ready && s.Role == chubby.RoleFollower && settled {
 				return n
 			}
 		}

@@ -25,24 +25,24 @@ import (
 // settings are what a lab tells a worker at its start.
 type settings struct {
 	Machine   string
-	Client    bool // a dialled client, and no member
-	Sandboxed bool // in gVisor
-	Crowd     int  // so many dialled clients more, each with a session
-	Uncovered bool // without ReleaseOnCrash
+	Client    bool // the worker is a dialled client instead of a member
+	Sandboxed bool // the worker runs in gVisor
+	Crowd     int  // the number of additional dialled clients, each with a session
+	Uncovered bool // the worker runs without ReleaseOnCrash
 	Peers     map[string]string
-	Lab       string // its directory
+	Lab       string // the lab's directory
 }
 
 // Orders are lines on a worker's input.
 const (
 	orderCampaign = "campaign"
 	orderPanic    = "panic"
-	orderAllocate = "allocate" // until the kernel kills it
+	orderAllocate = "allocate" // allocate memory until the kernel kills the worker
 
-	// These are answered with a report.
+	// The worker answers these orders with a report.
 	orderStatus = "status"
 	orderMemory = "memory"
-	orderClose  = "close" // the descriptors of its lifelines
+	orderClose  = "close" // close the descriptors of the worker's lifelines
 )
 
 const (
@@ -52,22 +52,22 @@ const (
 
 // report is a line on a worker's output.
 type report struct {
-	Leads int64 // it began to lead then
-	Two   bool  // it believed to lead after a successor had begun
+	Leads int64 // when the worker began to lead, in Unix nanoseconds
+	Two   bool  // the worker believed to lead after a successor had begun
 
 	Crash      chubby.CrashStatus
-	CellLeader string // as a member knows it
+	CellLeader string // the cell leader's ID, if the worker is a member
 	Ready      bool
 	Waiters    int
-	Crashed    int // sessions
-	Lifelines  int // of others
-	Closed     int // descriptors
-	Resident   int // bytes
+	Crashed    int // the number of sessions that ended as crashed
+	Lifelines  int // the number of lifelines that the member watches
+	Closed     int // the number of descriptors that orderClose closed
+	Resident   int // resident memory in bytes
 }
 
 // board is memory that all processes of a lab share.
 type board struct {
-	generation atomic.Uint64 // of the newest leader
+	generation atomic.Uint64 // the newest leader's lock generation
 	alive      atomic.Int64  // when a worker that was told to allocate last ran
 }
 
@@ -79,7 +79,7 @@ func openBoard(path string) *board {
 	return (*board)(unsafe.Pointer(&page[0]))
 }
 
-func send(r report) { fmt.Printf("%s\n", must(json.Marshal(r))) }
+func sendReport(r report) { fmt.Printf("%s\n", must(json.Marshal(r))) }
 
 var secret = bytes.Repeat([]byte("for this lab only "), 2)
 
@@ -120,14 +120,16 @@ func runWorker(arg string) {
 			r.Resident = residentBytes()
 		case orderClose:
 			r.Closed = closeMappedSockets()
-			must(client.NewSession(context.Background(), chubby.SessionOptions{})) // naming it fails, so chubby ends the lifelines
+			// Writing the new session's name fails, so chubby ends the lifelines.
+			must(client.NewSession(context.Background(), chubby.SessionOptions{}))
 		}
 		r.Crash = client.CrashStatus()
 		if node != nil {
 			s := node.Status()
-			r.CellLeader, r.Ready, r.Waiters, r.Crashed, r.Lifelines = s.LeaderID, s.Ready, s.Waiters, s.Crashed, s.Lifelines
+			r.CellLeader, r.Ready, r.Waiters = s.LeaderID, s.Ready, s.Waiters
+			r.Crashed, r.Lifelines = s.Crashed, s.Lifelines
 		}
-		send(r)
+		sendReport(r)
 	}
 }
 
@@ -139,24 +141,26 @@ func dial(s settings) *chubby.Client {
 	return must(chubby.Dial(context.Background(), o))
 }
 
-// campaign leads whenever it is elected, and looks each millisecond whether a successor has begun.
+// campaign leads whenever it is elected, and checks each millisecond whether a successor has begun.
 func campaign(client *chubby.Client, shared *board) {
-	check(client.RunLeader(context.Background(), electionPath, nil, func(ctx context.Context, l *chubby.Leadership) error {
+	lead := func(ctx context.Context, l *chubby.Leadership) error {
 		own := l.Sequencer().Generation
 		shared.generation.Store(own)
-		send(report{Leads: time.Now().UnixNano()})
+		sendReport(report{Leads: time.Now().UnixNano()})
 		for {
-			newest := shared.generation.Load() // first: a successor that begins after the look at ctx is no fault
+			// Load before checking ctx, because a successor may rightly begin after that check.
+			newest := shared.generation.Load()
 			if ctx.Err() != nil {
 				return nil
 			}
 			if newest > own {
-				send(report{Two: true})
+				sendReport(report{Two: true})
 				<-ctx.Done()
 			}
 			time.Sleep(time.Millisecond)
 		}
-	}))
+	}
+	check(client.RunLeader(context.Background(), electionPath, nil, lead))
 }
 
 func allocate(shared *board) {
@@ -169,20 +173,23 @@ func allocate(shared *board) {
 }
 
 // closeMappedSockets closes the descriptors of the process's lifelines, as the finalizer of a stale
-// os.File would.
+// os.File would. It reuses their numbers for /dev/null at once. Otherwise chubby, when it closes
+// them again, could hit a descriptor that the worker has opened meanwhile.
 func closeMappedSockets() (closed int) {
+	null := must(os.Open(os.DevNull))
+	defer null.Close()
 	mapped := string(must(os.ReadFile("/proc/self/maps")))
 	for _, e := range must(os.ReadDir("/proc/self/fd")) {
 		target, _ := os.Readlink("/proc/self/fd/" + e.Name())
 		if strings.HasPrefix(target, "socket:") && strings.Contains(mapped, target) {
-			check(syscall.Close(must(strconv.Atoi(e.Name()))))
+			check(syscall.Dup3(int(null.Fd()), must(strconv.Atoi(e.Name())), syscall.O_CLOEXEC))
 			closed++
 		}
 	}
 	return closed
 }
 
-// residentBytes is the memory of the process without its garbage.
+// residentBytes returns the resident memory of the process after garbage collection.
 func residentBytes() int {
 	for range 4 { // each collection halves stacks that are too large
 		runtime.GC()

@@ -14,8 +14,9 @@ import (
 	"github.com/chubbygo/chubby/internal/transport/lifeline"
 )
 
-// listLasts is how long the list of members serves, in a Client that is connected to only one.
-const listLasts = time.Minute
+// memberListTTL is how long a Client that is connected to only one member reuses that
+// member's list of the other members.
+const memberListTTL = time.Minute
 
 // KeepLifelines begins to keep lifelines, until Close. It is called once at most.
 func (r *Cell) KeepLifelines() *lifeline.Holder {
@@ -36,14 +37,14 @@ type lifelineMembers struct {
 
 	mu struct {
 		sync.Mutex
-		askedOf *memberConn // the member that was asked for the others last
-		askedAt time.Time
-		named   []wire.MemberServer // its answer
+		source    *memberConn // the member that was last asked for the list of members
+		fetchedAt time.Time
+		servers   []wire.MemberServer // the last list of members
 	}
 }
 
-// list returns the members to which the Client is connected. If that is only one, as with one name
-// for all members, it adds those that this member names.
+// list returns the members to which the Client is connected. If there is only one, as when
+// all members share one DNS name, list adds the other members that this one reports.
 func (m *lifelineMembers) list(ctx context.Context) []lifeline.Member {
 	r := m.cell
 	r.mu.Lock()
@@ -62,11 +63,12 @@ func (m *lifelineMembers) list(ctx context.Context) []lifeline.Member {
 		}
 	}
 	for _, c := range conns {
-		// Not the address that was dialled: a name may lead to another member the next time.
+		// Use the address of the connection, because the dialled name may lead to another member
+		// the next time.
 		add(string(c.stream.Other().Server), c.stream.Other().Addr)
 	}
 	if len(members) == 1 {
-		for _, s := range m.namedBy(ctx, conns[0]) {
+		for _, s := range m.fetchMembers(ctx, conns[0]) {
 			if rule.CheckAddr(s.Addr) == nil && (r.opts.Allows == nil || r.opts.Allows(s.Addr)) {
 				add(s.Server, s.Addr)
 			}
@@ -75,22 +77,23 @@ func (m *lifelineMembers) list(ctx context.Context) []lifeline.Member {
 	return members
 }
 
-// namedBy returns the members of the cell as c names them, or none if it does not answer.
-func (m *lifelineMembers) namedBy(ctx context.Context, c *memberConn) []wire.MemberServer {
+// fetchMembers asks c for the members of the cell, unless its last answer is still fresh. It
+// returns none if c does not answer.
+func (m *lifelineMembers) fetchMembers(ctx context.Context, c *memberConn) []wire.MemberServer {
 	m.mu.Lock()
-	named := m.mu.named
-	fresh := m.mu.askedOf == c && time.Since(m.mu.askedAt) < listLasts
+	servers := m.mu.servers
+	fresh := m.mu.source == c && time.Since(m.mu.fetchedAt) < memberListTTL
 	if !fresh {
-		m.mu.askedOf, m.mu.askedAt = c, time.Now()
+		m.mu.source, m.mu.fetchedAt = c, time.Now()
 	}
 	m.mu.Unlock()
 	if fresh {
-		return named
+		return servers
 	}
 	call := wire.KindManage.AppendMemberCall(nil, &wire.MemberCall{Op: wire.MemberList})
 	answer, _ := callAndDecode(ctx, c, wire.KindManage, call, wire.CallTime, wire.KindManage.ParseMemberAnswer)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.mu.named = answer.Servers
+	m.mu.servers = answer.Servers
 	return answer.Servers
 }

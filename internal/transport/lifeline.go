@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -14,10 +13,11 @@ import (
 	"github.com/chubbygo/chubby/internal/transport/lifeline"
 )
 
-// A lifeline begins like every stream, with TLS and a hello. It has no frames: after the welcome the
-// connection belongs to package lifeline.
+// A lifeline begins like every stream, with TLS and a hello. It has no frames: after the welcome
+// the connection belongs to package lifeline.
 
-// maxLifelines bounds the accepted lifelines of dialled clients. Those of members count as streams.
+// maxLifelines bounds the accepted lifelines of dialled clients. The lifelines of members count as
+// streams.
 const maxLifelines = maxClients
 
 // LifelinesUnsupported returns why this transport can carry no lifelines, or nil.
@@ -28,10 +28,12 @@ func (t *Transport) LifelinesUnsupported() error {
 	case lifeline.Network:
 		return nil
 	}
-	// Its owner may close what it has returned, and that would look like the end of the process.
+	// The owner of another Network may close its connections, and that would look like the end of
+	// the process.
 	return fmt.Errorf("%w: the program has a Network of its own", lifeline.ErrUnsupported)
 }
 
+// socketOf returns the kernel's socket of a connection, or that of a simulated network.
 func (t *Transport) socketOf(raw net.Conn) (lifeline.Socket, error) {
 	if err := t.LifelinesUnsupported(); err != nil {
 		return nil, err
@@ -92,18 +94,24 @@ func (t *Transport) dialLifelineAt(ctx context.Context, addr string, to lifeline
 		_ = raw.Close()
 		return lifeline.Conn{}, explainRefusal(err)
 	}
-	s.cancel() // nobody reads or writes it as a Stream
-	return lifeline.Conn{Stream: s.conn, Socket: socket}, nil
+	s.cancel() // the connection is not used as a Stream
+	key, err := lifeline.SendKey(s.conn)
+	if err != nil {
+		_ = raw.Close()
+		return lifeline.Conn{}, err
+	}
+	return lifeline.Conn{Stream: raw, Socket: socket, Key: key}, nil
 }
 
-// dialPlainTCP dials without Multipath TCP, which GODEBUG can make the default and which is not signed.
+// dialPlainTCP dials without Multipath TCP, which GODEBUG can make the default and which is not
+// signed.
 func dialPlainTCP(ctx context.Context, addr string) (net.Conn, error) {
 	var d net.Dialer
 	d.SetMultipathTCP(false)
 	return d.DialContext(ctx, "tcp", addr)
 }
 
-// explainRefusal makes lifeline.ErrRefused of the answers of a member that are likely to last.
+// explainRefusal wraps a member's refusal in lifeline.ErrRefused if the refusal is likely to last.
 func explainRefusal(err error) error {
 	switch {
 	case errors.Is(err, ErrNoHandler):
@@ -114,7 +122,8 @@ func explainRefusal(err error) error {
 	return err
 }
 
-// checkClientLifelineHello is judge for the lifeline of a dialled client, which knows the cell's id by then.
+// checkClientLifelineHello checks the hello of a dialled client's lifeline. Unlike the hello of the
+// client's first stream, it must name the cell's id.
 func (t *Transport) checkClientLifelineHello(h *wire.Hello, from PeerInfo) error {
 	if err := t.checkClientHello(from); err != nil {
 		return err
@@ -125,8 +134,9 @@ func (t *Transport) checkClientLifelineHello(h *wire.Hello, from PeerInfo) error
 	return nil
 }
 
-// acceptLifeline welcomes a lifeline that judge has let in, and hands it to Config.Lifeline.
-func (t *Transport) acceptLifeline(raw, conn net.Conn, from PeerInfo) error {
+// acceptLifeline answers a hello that was checked, receives the key, and hands the lifeline to
+// Config.Lifeline.
+func (t *Transport) acceptLifeline(raw, conn net.Conn, from PeerInfo) (err error) {
 	if t.cfg.Lifeline == nil {
 		return t.refuse(conn, fmt.Errorf("%w: %s", ErrNoHandler, wire.Lifeline))
 	}
@@ -134,29 +144,39 @@ func (t *Transport) acceptLifeline(raw, conn net.Conn, from PeerInfo) error {
 	if err != nil {
 		return t.refuse(conn, fmt.Errorf("%w: %v", fault.ErrConflict, err))
 	}
-	places := t.nodeSlots
+	slots := t.nodeSlots
 	if from.ID == "" {
-		places = t.lifelineSlots
+		slots = t.lifelineSlots
 		if isLowOnDescriptors(raw) {
 			return t.refuse(conn, fmt.Errorf("%w: too many open files", fault.ErrOverloaded))
 		}
 	}
 	select {
-	case places <- struct{}{}:
+	case slots <- struct{}{}:
 	default:
-		return t.refuse(conn, fmt.Errorf("%w: %d lifelines are open", fault.ErrOverloaded, cap(places)))
+		return t.refuse(conn, fmt.Errorf("%w: %d lifelines are open", fault.ErrOverloaded, cap(slots)))
 	}
-	err = errors.Join(t.writeWelcome(conn, nil), raw.SetDeadline(time.Time{}))
-	// In a new goroutine: the handshake has grown the stack of this one, and there may be thousands.
-	if err == nil && !t.TryGo(func() {
-		defer func() { <-places }()
-		defer t.closeConn(raw)
-		t.cfg.Lifeline(t.ctx, from, lifeline.Conn{Stream: conn, Socket: socket})
-	}) {
-		err = fault.ErrClosed
+	defer func() {
+		if err != nil {
+			<-slots
+		}
+	}()
+	if err := t.writeWelcome(conn, nil); err != nil {
+		return err
 	}
+	key, err := lifeline.ReceiveKey(conn)
 	if err != nil {
-		<-places
+		return err
 	}
-	return err
+	// A member may have thousands of lifelines. So each continues in a new goroutine, which keeps
+	// neither the state of TLS nor the stack that the handshake has grown.
+	started := t.TryGo(func() {
+		defer func() { <-slots }()
+		defer t.closeConn(raw)
+		t.cfg.Lifeline(t.ctx, from, lifeline.Conn{Stream: raw, Socket: socket, Key: key})
+	})
+	if !started {
+		return fault.ErrClosed
+	}
+	return nil
 }

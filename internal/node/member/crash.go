@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -27,9 +28,9 @@ const (
 	removeTimeout = time.Minute // after this time the removal of a crashed member is left to AutoReplace
 
 	// ownNonceTag begins the nonce of each session that a node with ReleaseOnCrash opens for
-	// itself. Node and principal would not tell these from the sessions of a dialled client that
-	// uses the node's certificate. The nonces of all other sessions are random. It is stored: do
-	// not change it.
+	// itself. Node and principal would not distinguish these sessions from the sessions of a
+	// dialled client that uses the node's certificate. The nonces of all other sessions are random.
+	// It is stored: do not change it.
 	ownNonceTag = "\x00release"
 )
 
@@ -38,6 +39,7 @@ type crashState struct {
 	calls        chan struct{} // a semaphore for the crash reports in flight
 	nonce        [16]byte      // ownNonceTag, and random bytes that stand for this run of the node
 	earlierEnded atomic.Bool   // EndEarlierSessions has nothing more to do
+	releaseWatch sync.Once     // starts the goroutine of WatchLeaderRelease
 }
 
 func newCrashState() *crashState {
@@ -117,6 +119,36 @@ func (n *Node) sendCrashReport(ctx context.Context, to route, crash wire.Crash) 
 	}
 	_, err := n.transport.CallWithin(ctx, to.server, n.CallTimeout(), wire.KindCrash, wire.AppendCrash(nil, &crash))
 	return err
+}
+
+// WatchLeaderRelease has a goroutine tell report, for each cell leader, whether that leader has an
+// older release, which ignores crash reports. Only the first call has an effect. The goroutine ends
+// with the node.
+func (n *Node) WatchLeaderRelease(report func(older bool)) {
+	n.crashes.releaseWatch.Do(func() {
+		n.TryGo(func() { n.probeLeaders(n.Life(), report) })
+	})
+}
+
+// probeLeaders sends each new cell leader a crash report without sessions, until ctx ends. Feature
+// levels cannot tell whether a release knows these reports, because they need no new command.
+func (n *Node) probeLeaders(ctx context.Context, report func(older bool)) {
+	for ctx.Err() == nil {
+		to := n.proposer.route()
+		err := n.sendCrashReport(ctx, to, wire.Crash{})
+		older := errors.Is(err, transport.ErrNoHandler)
+		var retry <-chan time.Time
+		if err == nil || older {
+			report(older)
+		} else {
+			retry = time.After(crashPauseMax)
+		}
+		select {
+		case <-to.changed:
+		case <-retry:
+		case <-ctx.Done():
+		}
+	}
 }
 
 // answerCrash is the cell leader's side of ReportCrash.

@@ -364,6 +364,38 @@ func TestCrashNotCoveredIsTold(t *testing.T) {
 	})
 }
 
+// A cell leader of an older release ignores proofs, so nobody is covered while it leads.
+func TestCrashUnderOlderLeaderIsNotCovered(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		first, a, b := roles(cell)
+		holders := []*chubby.Client{cell.DialWith(dialReleaseOnCrash)}
+		for _, i := range []int{a, b} {
+			hook.Part[*transport.Transport](cell.Node(i)).Handle(wire.KindCrash, nil)
+		}
+		wantTrouble := func(want string) {
+			t.Helper()
+			time.Sleep(15 * time.Second)
+			for i, holder := range holders {
+				if s := holder.CrashStatus(); s.Trouble != want || s.Covered != (want == "") {
+					t.Errorf("holder %d: %+v, want the trouble %q", i, s, want)
+				}
+			}
+		}
+		wantTrouble("")
+
+		cell.Stop(first)
+		older := cell.Index(cell.Leader())
+		cell.Restart(first)
+		holders = append(holders, cell.Node(first).Client)
+		wantTrouble("the cell leader has an older release")
+
+		cell.Restart(a + b - older) // a restart is the upgrade
+		time.Sleep(5 * time.Second)
+		cell.Restart(older)
+		wantTrouble("")
+	}, releaseOnCrash)
+}
+
 // Connections that are reset end lifelines and no session, and the lifelines come back.
 func TestBrokenLifelinesProveNothing(t *testing.T) {
 	var network *memnet.Net

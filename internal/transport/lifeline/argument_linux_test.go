@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// These tests take the steps of argument.go one by one, with the real kernel. What needs root, such as
-// forged segments, is in bench/crash.
+// These tests take the steps of argument.go one by one, with the real kernel. What needs root, such
+// as forged segments, is in bench/crash.
 
 const holderVariable = "LIFELINE_TEST_HOLDER"
 
@@ -84,7 +84,7 @@ func TestEndOfProcessIsProved(t *testing.T) {
 				if !slices.Equal(p.Sessions, []uint64{7, 9}) {
 					t.Errorf("the proof names %v, want 7 and 9", p.Sessions)
 				}
-			case <-time.After(patience):
+			case <-time.After(waitTimeout):
 				t.Error("no proof")
 			}
 		})
@@ -101,15 +101,19 @@ func watchUntilProof(l net.Listener, proofs chan<- Proof) {
 		if err != nil {
 			return
 		}
-		if p, err := new(Watcher).Watch(Conn{Stream: c, Socket: s}, "holder"); err == nil {
+		key, err := ReceiveKey(c)
+		if err != nil {
+			return
+		}
+		if p, err := new(Watcher).Watch(Conn{Stream: c, Socket: s, Key: key}, "holder"); err == nil {
 			proofs <- p
 			return
 		}
 	}
 }
 
-// wantNoProof fails if the member, with what it has received, takes the holder for dead. On loopback a
-// FIN arrives before the call returns that causes it.
+// wantNoProof fails if the member, with what it has received, takes the holder for dead. On
+// loopback a FIN arrives before the call returns that causes it.
 func wantNoProof(t *testing.T, member Conn) {
 	t.Helper()
 	_ = member.Stream.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
@@ -121,14 +125,14 @@ func wantNoProof(t *testing.T, member Conn) {
 // stealDescriptor closes the holder's descriptor as other code would, and reuses its number.
 func stealDescriptor(t *testing.T, holder Conn, by int) {
 	t.Helper()
-	must[any](t)(nil, holder.Socket.(*kernelSocket).control(func(fd int) error { return unix.Dup3(by, fd, unix.O_CLOEXEC) }))
+	must[any](t)(nil, holder.Socket.(*kernelSocket).withDescriptor(func(fd int) error { return unix.Dup3(by, fd, unix.O_CLOEXEC) }))
 }
 
 func TestDescriptorClosedByOtherCode(t *testing.T) {
 	// With a socket in its place, the goodbye and SO_LINGER both seem to work.
 	other, _ := connect(t)
 	holder, member := arm(t)
-	must[any](t)(nil, other.Socket.(*kernelSocket).control(func(fd int) error {
+	must[any](t)(nil, other.Socket.(*kernelSocket).withDescriptor(func(fd int) error {
 		stealDescriptor(t, holder, fd)
 		return nil
 	}))
@@ -154,12 +158,12 @@ func (unwritable) Write([]byte) (int, error) { return 0, os.ErrDeadlineExceeded 
 func TestHangUp(t *testing.T) {
 	t.Run("goodbye", func(t *testing.T) {
 		holder, member := arm(t)
-		hangUp(Conn{holder.Stream, finSocket{holder.Socket.(*kernelSocket)}}, true)
+		hangUp(Conn{Stream: holder.Stream, Socket: finSocket{holder.Socket.(*kernelSocket)}}, true)
 		wantNoProof(t, member)
 	})
 	t.Run("key off", func(t *testing.T) {
 		holder, member := arm(t)
-		hangUp(Conn{unwritable{holder.Stream}, finSocket{holder.Socket.(*kernelSocket)}}, true)
+		hangUp(Conn{Stream: unwritable{holder.Stream}, Socket: finSocket{holder.Socket.(*kernelSocket)}}, true)
 		wantNoProof(t, member)
 	})
 	t.Run("reset", func(t *testing.T) {
@@ -179,11 +183,12 @@ func TestHangUp(t *testing.T) {
 	})
 }
 
-// An unsigned segment from before the key waits in the socket, as a FIN that came out of order would.
+// An unsigned segment from before the key waits in the socket, as a FIN that came out of order
+// would.
 func TestSegmentFromBeforeTheKey(t *testing.T) {
 	holder, member := connect(t)
-	must[int](t)(holder.Stream.Write(make([]byte, keyBytes+1+1)))
-	if _, err := armAsMember(member); !errors.Is(err, errNotIdle) {
+	must[int](t)(holder.Stream.Write([]byte{0}))
+	if _, err := armAsMember(member, confirmArmed); !errors.Is(err, errNotIdle) {
 		t.Errorf("arming with a segment in the socket: %v", err)
 	}
 }
@@ -198,7 +203,7 @@ func TestFINFromBeforeTheKey(t *testing.T) {
 	holder, member := connect(t)
 	const receiveQueue, sendQueue = 1, 2
 	var next [3]uint32 // sequence numbers, by queue
-	err = holder.Socket.(*kernelSocket).control(func(fd int) error {
+	err = holder.Socket.(*kernelSocket).withDescriptor(func(fd int) error {
 		err := unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_REPAIR, unix.TCP_REPAIR_ON)
 		for _, queue := range []int{receiveQueue, sendQueue} {
 			err = errors.Join(err, unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_REPAIR_QUEUE, queue))
@@ -213,7 +218,7 @@ func TestFINFromBeforeTheKey(t *testing.T) {
 	be := binary.BigEndian
 	fin := be.AppendUint16(nil, uint16(holder.Stream.LocalAddr().(*net.TCPAddr).Port))
 	fin = be.AppendUint16(fin, uint16(member.Stream.LocalAddr().(*net.TCPAddr).Port))
-	fin = be.AppendUint32(fin, next[sendQueue]+keyBytes+1+nonceBytes+messageBytes)
+	fin = be.AppendUint32(fin, next[sendQueue]+nonceBytes+1+messageBytes)
 	fin = append(be.AppendUint32(fin, next[receiveQueue]), 5<<4, 0x11, 1, 0, 0, 0, 0, 0)
 	sum := uint32(2*(0x7f00+1) + unix.IPPROTO_TCP + len(fin))
 	for word := range slices.Chunk(fin, 2) {
@@ -224,11 +229,11 @@ func TestFINFromBeforeTheKey(t *testing.T) {
 	must[int](t)(raw.Write(fin))
 
 	go func() {
-		if armAsHolder(holder, false) == nil {
+		if _, err := armAsHolder(holder, false); err == nil {
 			_, _ = holder.Stream.Write(appendMessage(nil, opName, 7)) // the FIN is next in order
 		}
 	}()
-	if _, err := armAsMember(member); err == nil {
+	if _, err := armAsMember(member, confirmArmed); err == nil {
 		wantNoProof(t, member)
 	}
 }
@@ -255,11 +260,12 @@ func TestProxyInBetween(t *testing.T) {
 	t.Parallel()
 	holder, front := connect(t)
 	back, member := connect(t)
+	member.Key = holder.Key
 	go func() { _, _ = io.Copy(back.Stream, front.Stream) }()
 	go func() { _, _ = io.Copy(front.Stream, back.Stream) }()
 	held := make(chan error)
 	go func() {
-		err := armAsHolder(holder, false)
+		_, err := armAsHolder(holder, false)
 		if err == nil {
 			_ = back.Stream.Close()
 		}
@@ -305,7 +311,7 @@ func TestEndOfStreamWithoutFIN(t *testing.T) {
 func TestKeepAliveIsOn(t *testing.T) {
 	l := listen(t, "127.0.0.1:0")
 	c := kernelConn(t, must[net.Conn](t)((&net.Dialer{KeepAlive: -1}).Dial("tcp", l.Addr().String())))
-	_ = c.Socket.(*kernelSocket).control(func(fd int) error {
+	_ = c.Socket.(*kernelSocket).withDescriptor(func(fd int) error {
 		on := must[int](t)(unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE))
 		idle := must[int](t)(unix.GetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE))
 		if on == 0 || idle > 5 {

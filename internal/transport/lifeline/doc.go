@@ -4,9 +4,9 @@
 // sessions on it, and never closes it without a goodbye. So a signed FIN without a goodbye comes
 // from the holder's kernel, after the process has ended. argument.go has the proof.
 //
-//	socket    what the protocol needs of the kernel
+//	socket    the kernel operations that the protocol needs
 //	protocol  the bytes, and how both ends arm a lifeline
-//	watcher   the member's end: it reads the names, and judges how the stream ends
+//	watcher   the member's end: it reads the names, and checks how the stream ends
 //	line      the holder's end of one lifeline
 //	holder    keeps two lifelines of a process, and says whether it is covered
 //

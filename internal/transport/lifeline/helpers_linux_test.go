@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// patience bounds waits for what must come. No test depends on how long it takes.
-const patience = time.Minute
+// waitTimeout bounds waits for what must come. No test depends on how long it takes.
+const waitTimeout = time.Minute
 
 func must[T any](t testing.TB) func(T, error) T {
 	return func(v T, err error) T {
@@ -43,22 +43,28 @@ func kernelConn(t testing.TB, c net.Conn) Conn {
 	return Conn{Stream: c, Socket: must[Socket](t)(s, err)}
 }
 
-// connect returns both ends of a connection on loopback.
+// connect returns both ends of a connection on loopback, which have agreed on a key.
 func connect(t testing.TB) (holder, member Conn) {
 	t.Helper()
 	l := listen(t, "127.0.0.1:0")
 	holder = kernelConn(t, must[net.Conn](t)(net.Dial("tcp", l.Addr().String())))
-	return holder, kernelConn(t, must[net.Conn](t)(l.Accept()))
+	member = kernelConn(t, must[net.Conn](t)(l.Accept()))
+	holder.Key = must[Key](t)(SendKey(holder.Stream))
+	member.Key = must[Key](t)(ReceiveKey(member.Stream))
+	return holder, member
 }
 
 // arm arms a connection. An attempt that a starved test process lets time out says nothing.
 func arm(t testing.TB) (holder, member Conn) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; {
+	for deadline := time.Now().Add(waitTimeout); ; {
 		holder, member = connect(t)
 		done := make(chan error)
-		go func() { done <- armAsHolder(holder, false) }()
-		_, err := armAsMember(member)
+		go func() {
+			_, err := armAsHolder(holder, false)
+			done <- err
+		}()
+		_, err := armAsMember(member, confirmArmed)
 		err = errors.Join(err, <-done)
 		t.Cleanup(holder.Socket.Reset)
 		if err == nil {
@@ -80,7 +86,11 @@ func startHolder(ctx context.Context, addr string) *Holder {
 				return Conn{}, err
 			}
 			s, err := KernelSocket(c)
-			return Conn{Stream: c, Socket: s}, err
+			if err != nil {
+				return Conn{}, err
+			}
+			key, err := SendKey(c)
+			return Conn{Stream: c, Socket: s, Key: key}, err
 		},
 		Logger: slog.New(slog.DiscardHandler),
 	})

@@ -21,36 +21,41 @@ const (
 	// linesWanted is two, so that a process is covered while one member restarts, or dies with it.
 	linesWanted = 2
 
-	lookPauseMin = 20 * time.Millisecond // between looks for a member, while a lifeline is missing
-	lookPauseMax = time.Second
+	// The pause between searches for a member, while a lifeline is missing.
+	searchPauseMin = 20 * time.Millisecond
+	searchPauseMax = time.Second
 
-	brokenPauseMin = 50 * time.Millisecond // after a member was not reached, or a lifeline broke
+	// The pause before a member is tried again, after it was unreachable or its lifeline broke.
+	brokenPauseMin = 50 * time.Millisecond
 	brokenPauseMax = 5 * time.Second
 
-	refusedPauseMax = time.Minute // the member may be upgraded, or have room again
+	// refusedPauseMax is the longest pause after a refusal. The member may be upgraded meanwhile,
+	// or have room again.
+	refusedPauseMax = time.Minute
 
-	// One lost segment spoils an attempt, so the first ones are repeated soon. Later ones are rare,
-	// because older kernels log each segment that they drop.
+	// The pause after a lifeline could not be armed. One lost segment spoils an attempt, so the
+	// first attempts are repeated soon. Later ones are rare, because older kernels log each dropped
+	// segment.
 	unarmedPauseMin = time.Second
 	unarmedPauseMax = 10 * time.Minute
 
-	nameTimeout = 100 * time.Millisecond // how long Add waits for a lifeline that takes no names
+	nameTimeout = 100 * time.Millisecond // how long Add waits for a lifeline whose writes block
 )
 
 // Member is a member of the cell to which a lifeline can go.
 type Member struct {
-	ID     string // of its node
-	Server string // raft's ID of it
+	ID     string // the member's node ID
+	Server string // the member's server ID in raft
 	Addr   string
 	Cell   wire.CellID
 	Epoch  uint64
 }
 
-// Config is what a Holder needs. The functions may be called concurrently.
+// Config configures a Holder. Its functions may be called concurrently.
 type Config struct {
 	// Members returns the members to which lifelines can go now.
 	Members func(context.Context) []Member
-	// Dial connects to a member. Nothing but the Holder may close what it returns.
+	// Dial connects to a member. Nothing but the Holder may close the connection.
 	Dial func(context.Context, Member) (Conn, error)
 	// Unsupported is why this process can have no lifelines, or nil.
 	Unsupported error
@@ -66,22 +71,23 @@ type Holder struct {
 
 	mu struct {
 		sync.Mutex
-		sessions    map[uint64]uint64   // their epochs, by ID; at most SessionsMax
-		surplus     map[uint64]struct{} // sessions for which there was no room
-		lines       map[string]*line    // by Member.Server; those that are being armed too
-		failures    map[string]*failure // by Member.Server
-		unsupported error
-		warned      bool // the log says that the process is not covered
+		sessions    map[uint64]uint64   // the epoch of each named session; at most SessionsMax
+		surplus     map[uint64]struct{} // sessions beyond SessionsMax, which no lifeline names
+		lines       map[string]*line    // armed and unarmed lines, by Member.Server
+		failures    map[string]*failure // the last failure, by Member.Server
+		unsupported error               // why this process can have no lifelines, or nil
+		warned      bool                // the last log line said that the process is not covered
 	}
 }
 
-// failure is why the last lifeline to a member has ended, and when to try again.
+// failure records why the last lifeline to a member has ended, and when to try that member again.
 type failure struct {
-	member          string
-	err             error
-	retry           time.Time
-	broken, refused pace.Pause
-	unarmed         pace.Pause
+	member  string // the member's node ID
+	err     error
+	retryAt time.Time
+
+	// Each kind of failure has its own backoff.
+	broken, refused, unarmed pace.Pause
 }
 
 var errNewEpoch = errors.New("the cell has a newer epoch")
@@ -106,12 +112,13 @@ func (h *Holder) Run(ctx context.Context) {
 	wg.Wait()
 }
 
-// keepLine keeps one lifeline, to one member after the other.
+// keepLine keeps one lifeline open until ctx ends. When the lifeline ends, keepLine chooses a
+// member for the next one.
 func (h *Holder) keepLine(ctx context.Context) {
-	pause := pace.Pause{Min: lookPauseMin, Max: lookPauseMax}
+	pause := pace.Pause{Min: searchPauseMin, Max: searchPauseMax}
 	for ctx.Err() == nil {
 		members := h.c.Members(ctx)
-		if err := h.unsupported(); err != nil && len(members) > 0 {
+		if err := h.unsupportedReason(); err != nil && len(members) > 0 {
 			h.warnUncovered(err)
 			return
 		}
@@ -125,9 +132,9 @@ func (h *Holder) keepLine(ctx context.Context) {
 			}
 			continue
 		}
-		err := h.hold(lineCtx, l)
+		err := h.runLine(lineCtx, l)
 		cancel(nil)
-		lasting := h.noteEnd(l, err)
+		lasting := h.removeLine(l, err)
 		if ctx.Err() == nil {
 			h.c.Logger.Debug("no lifeline", "member", l.member.ID, "err", err)
 			if lasting {
@@ -138,14 +145,15 @@ func (h *Holder) keepLine(ctx context.Context) {
 	}
 }
 
-func (h *Holder) unsupported() error {
+func (h *Holder) unsupportedReason() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.mu.unsupported
 }
 
-// chooseMember begins a line to a member that has none, and that may be tried now. It returns nil if
-// there is no such member. The choice is random, so that many clients spread over the members.
+// chooseMember registers a new line to a member that has no line and whose backoff is over. It
+// returns nil if there is no such member. The choice is random, so that many clients spread over
+// the members.
 func (h *Holder) chooseMember(members []Member, cancel context.CancelCauseFunc) *line {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -155,8 +163,13 @@ func (h *Holder) chooseMember(members []Member, cancel context.CancelCauseFunc) 
 	for _, i := range rand.Perm(len(members)) {
 		m := members[i]
 		f := h.mu.failures[m.Server]
-		if h.mu.lines[m.Server] == nil && (f == nil || !time.Now().Before(f.retry)) {
-			l := &line{member: m, cancel: cancel, wake: make(chan struct{}, 1), written: make(chan struct{})}
+		if h.mu.lines[m.Server] == nil && (f == nil || !time.Now().Before(f.retryAt)) {
+			l := &line{
+				member:  m,
+				cancel:  cancel,
+				wake:    make(chan struct{}, 1),
+				written: make(chan struct{}),
+			}
 			h.mu.lines[m.Server] = l
 			return l
 		}
@@ -164,19 +177,21 @@ func (h *Holder) chooseMember(members []Member, cancel context.CancelCauseFunc) 
 	return nil
 }
 
-// beginChanges has a line name the sessions that there are, and all that come.
-func (h *Holder) beginChanges(l *line) {
+// queueAllSessions queues the names of all present sessions on a line that was just armed. From
+// then on, Add and Remove queue their changes on the line too.
+func (h *Holder) queueAllSessions(l *line) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	l.changes = make(map[uint64]operation)
 	for session, epoch := range h.mu.sessions {
-		l.addName(session, epoch)
+		l.queueName(session, epoch)
 	}
 }
 
-// addName reports whether the line is to name the session. In another epoch the same ID may be the
-// session of another process. Called with Holder.mu held.
-func (l *line) addName(session, epoch uint64) bool {
+// queueName queues the name of a session on the line, and reports whether it did. It skips a
+// session of another epoch, because there the same ID may belong to another process. A session of a
+// newer epoch also ends the line. The caller holds Holder.mu.
+func (l *line) queueName(session, epoch uint64) bool {
 	if epoch > l.member.Epoch {
 		l.cancel(errNewEpoch)
 	}
@@ -188,7 +203,8 @@ func (l *line) addName(session, epoch uint64) bool {
 	return true
 }
 
-// takeChanges returns what is to be written, and the channel to close afterwards.
+// takeChanges takes the pending changes of a line. The caller writes them, and then closes the
+// returned channel.
 func (h *Holder) takeChanges(l *line) (map[uint64]operation, chan struct{}) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -197,20 +213,38 @@ func (h *Holder) takeChanges(l *line) (map[uint64]operation, chan struct{}) {
 	return changes, written
 }
 
-func (h *Holder) noteArmed(l *line) {
+// markArmed records that a line is armed, and logs if that changes whether the process is covered.
+func (h *Holder) markArmed(l *line, olderLeader bool) {
 	h.mu.Lock()
-	warned := h.mu.warned
-	l.armed, h.mu.warned = true, false
+	l.armed, l.olderLeader = true, olderLeader
 	delete(h.mu.failures, l.member.Server)
+	coveredAgain := h.mu.warned && !h.hasOlderLeader()
+	if coveredAgain {
+		h.mu.warned = false
+	}
 	h.mu.Unlock()
-	if warned {
+	if olderLeader {
+		h.warnUncovered(errOlderLeader)
+	}
+	if coveredAgain {
 		h.c.Logger.Info("a crash of this process frees its locks at once", "lifeline", l.member.ID)
 	}
 }
 
-// noteEnd forgets a line, and decides when to try its member again. It reports whether the reason is
-// likely to last.
-func (h *Holder) noteEnd(l *line, err error) (lasting bool) {
+// hasOlderLeader reports whether the member of any armed lifeline has said that the cell leader
+// ignores proofs. The caller holds h.mu.
+func (h *Holder) hasOlderLeader() bool {
+	for _, l := range h.mu.lines {
+		if l.olderLeader {
+			return true
+		}
+	}
+	return false
+}
+
+// removeLine forgets a line that has ended with err, and decides when to try its member again.
+// It reports whether the cause of err is likely to last.
+func (h *Holder) removeLine(l *line, err error) (lasting bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.mu.lines, l.member.Server)
@@ -234,22 +268,26 @@ func (h *Holder) noteEnd(l *line, err error) (lasting bool) {
 	case errors.Is(err, ErrRefused):
 		pause, lasting = &f.refused, true
 	}
-	f.err, f.retry = err, time.Now().Add(pause.Next())
+	f.err, f.retryAt = err, time.Now().Add(pause.Next())
 	return lasting
 }
 
-// warnUncovered logs once that the process has no lifeline, unless it has one.
+// warnUncovered logs that the process is not covered, unless it is covered or the log says so
+// already.
 func (h *Holder) warnUncovered(cause error) {
 	h.mu.Lock()
-	news := !h.mu.warned && len(h.armedMembers()) == 0
-	h.mu.warned = h.mu.warned || news
+	uncovered := len(h.armedMembers()) == 0 || h.hasOlderLeader()
+	warn := uncovered && !h.mu.warned
+	if warn {
+		h.mu.warned = true
+	}
 	h.mu.Unlock()
-	if news {
+	if warn {
 		h.c.Logger.Warn("a crash of this process frees its locks only after their lease", "cause", cause)
 	}
 }
 
-// armedMembers is called with mu held.
+// armedMembers returns the sorted IDs of the members with an armed lifeline. The caller holds h.mu.
 func (h *Holder) armedMembers() []string {
 	var ids []string
 	for _, l := range h.mu.lines {
@@ -269,7 +307,7 @@ func (h *Holder) Add(session, epoch uint64) {
 	if len(h.mu.sessions) < SessionsMax {
 		h.mu.sessions[session] = epoch
 		for _, l := range h.mu.lines {
-			if l.addName(session, epoch) {
+			if l.queueName(session, epoch) {
 				waits = append(waits, l.written)
 			}
 		}
@@ -314,8 +352,11 @@ func (h *Holder) Status() (members []string, trouble error) {
 	defer h.mu.Unlock()
 	members = h.armedMembers()
 	switch {
+	case h.hasOlderLeader():
+		return members, errOlderLeader
 	case len(members) > 0 && len(h.mu.surplus) > 0:
-		return members, fmt.Errorf("a lifeline names at most %d sessions, and %d more were opened", SessionsMax, len(h.mu.surplus))
+		return members, fmt.Errorf("a lifeline names at most %d sessions, and %d more were opened",
+			SessionsMax, len(h.mu.surplus))
 	case len(members) > 0:
 		return members, nil
 	case h.mu.unsupported != nil:

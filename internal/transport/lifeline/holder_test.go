@@ -87,13 +87,13 @@ func (c *fakeCell) dial(_ context.Context, m Member) (Conn, error) {
 	near, far := net.Pipe()
 	c.ends[m.ID] = near
 	go func() {
-		if p, err := c.watcher.Watch(Conn{far, pipeSocket{Conn: far}}, "holder"); err == nil {
+		if p, err := c.watcher.Watch(Conn{Stream: far, Socket: pipeSocket{Conn: far}}, "holder"); err == nil {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			c.proofs = append(c.proofs, p)
 		}
 	}()
-	return Conn{near, pipeSocket{Conn: near}}, nil
+	return Conn{Stream: near, Socket: pipeSocket{Conn: near}}, nil
 }
 
 // namesAt ends the lifeline to a member without a goodbye, and returns what the member then proves.
@@ -178,6 +178,29 @@ func TestHolderSaysWhyNot(t *testing.T) {
 	})
 }
 
+func TestHolderLearnsOfOlderLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCell(t, nil, "a", "b")
+		c.Add(1, 1)
+		for _, want := range []error{errOlderLeader, nil} {
+			c.watcher.SetOlderLeader(want != nil)
+			time.Sleep(time.Second)
+			if members, trouble := c.Status(); len(members) != 2 || trouble != want {
+				t.Errorf("lifelines to %v, trouble: %v, want %v", members, trouble, want)
+			}
+		}
+		c.watcher.SetOlderLeader(false) // no change
+		time.Sleep(time.Second)
+		c.stop()
+		if len(c.proofs) > 0 || c.dials["a"] != 3 {
+			t.Errorf("%d proofs, %d lifelines to a", len(c.proofs), c.dials["a"])
+		}
+		if log := c.log.String(); strings.Count(log, "WARN") != 1 || strings.Count(log, "INFO") != 1 {
+			t.Errorf("want one warning, and one line when it is over:\n%s", log)
+		}
+	})
+}
+
 func TestHolderGivesUpOnItsKernel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCell(t, map[string]error{"a": ErrUnsupported}, "a")
@@ -212,10 +235,10 @@ func TestMemberLooksTwiceForUnsignedSegments(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			near, far := net.Pipe()
 			defer near.Close()
-			go func() { _ = armAsHolder(Conn{near, pipeSocket{Conn: near}}, false) }()
+			go func() { _, _ = armAsHolder(Conn{Stream: near, Socket: pipeSocket{Conn: near}}, false) }()
 			var busyAt atomic.Int32
 			busyAt.Store(look + 1)
-			if _, err := armAsMember(Conn{far, pipeSocket{far, &busyAt}}); !errors.Is(err, errNotIdle) {
+			if _, err := armAsMember(Conn{Stream: far, Socket: pipeSocket{far, &busyAt}}, confirmArmed); !errors.Is(err, errNotIdle) {
 				t.Errorf("a segment waits at look %d: %v", look+1, err)
 			}
 		})
@@ -225,12 +248,9 @@ func TestMemberLooksTwiceForUnsignedSegments(t *testing.T) {
 func TestWatcherNamesHoldersBehindProxies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
-		go func() {
-			_, _ = near.Write(make([]byte, keyBytes+1))
-			_, _ = io.Copy(io.Discard, near)
-		}()
+		go func() { _, _ = io.Copy(io.Discard, near) }()
 		var w Watcher
-		_, err := w.Watch(Conn{far, pipeSocket{Conn: far}}, "job")
+		_, err := w.Watch(Conn{Stream: far, Socket: pipeSocket{Conn: far}}, "job")
 		if _, unarmed := w.Status(); !errors.Is(err, ErrUnsigned) || !slices.Equal(unarmed, []string{"job"}) {
 			t.Errorf("%v; unarmed: %v", err, unarmed)
 		}
@@ -257,7 +277,7 @@ func FuzzReadUntilFIN(f *testing.F) {
 	f.Add(appendMessage(slices.Clone(named), opGoodbye, 0))
 	f.Add(appendMessage(slices.Clone(named), opGoodbye+1, 0))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		sessions, err := readUntilFIN(Conn{bytesConn{in: bytes.NewReader(b)}, pipeSocket{}})
+		sessions, err := readUntilFIN(Conn{Stream: bytesConn{in: bytes.NewReader(b)}, Socket: pipeSocket{}})
 		sound, live := true, make(map[string]bool)
 		for m := range slices.Chunk(b, messageBytes) {
 			sound = sound && len(m) == messageBytes && (m[0] == byte(opName) || m[0] == byte(opForget))

@@ -9,24 +9,25 @@ import (
 )
 
 const (
-	writeTimeout   = 30 * time.Second // after which a member that takes no names counts as gone
-	goodbyeTimeout = time.Second
+	writeTimeout   = 30 * time.Second // a write that blocks for this time ends the lifeline
+	goodbyeTimeout = time.Second      // how long the write of a goodbye may block
 )
 
 // line is the holder's end of one lifeline. Holder.mu guards the fields below wake.
 type line struct {
 	member Member
 	cancel context.CancelCauseFunc
-	wake   chan struct{} // cap 1: there are changes
+	wake   chan struct{} // signals pending changes; capacity 1
 
-	armed   bool                 // the member has said so, and the sessions of that time are written
-	changes map[uint64]operation // not written yet; nil while the line is being armed
-	written chan struct{}        // closed when the changes are written, or never will be
+	armed       bool                 // the member has confirmed the lifeline, and the first names are written
+	olderLeader bool                 // the member's confirmation said that the cell leader ignores proofs
+	changes     map[uint64]operation // messages to write, by session; nil while the line is being armed
+	written     chan struct{}        // closed when the changes are written or the line has ended
 }
 
-// hold arms a lifeline, and keeps its names up to date until it breaks or ctx ends. It returns why
-// it has ended.
-func (h *Holder) hold(ctx context.Context, l *line) error {
+// runLine arms a lifeline, and keeps its names up to date until it breaks or ctx ends. It returns
+// why the lifeline has ended.
+func (h *Holder) runLine(ctx context.Context, l *line) error {
 	c, err := h.c.Dial(ctx, l.member)
 	if err != nil {
 		return err
@@ -36,7 +37,8 @@ func (h *Holder) hold(ctx context.Context, l *line) error {
 	armed := false
 	defer func() { hangUp(c, armed) }()
 
-	// Only hangUp may close the connection, so a deadline interrupts whatever waits for it.
+	// Only hangUp may close the connection, so the end of ctx interrupts reads and writes by a
+	// deadline.
 	interrupted := make(chan struct{})
 	context.AfterFunc(ctx, func() {
 		defer close(interrupted)
@@ -47,7 +49,8 @@ func (h *Holder) hold(ctx context.Context, l *line) error {
 		<-interrupted
 	}()
 
-	if err := armAsHolder(c, h.c.Diskless); err != nil {
+	olderLeader, err := armAsHolder(c, h.c.Diskless)
+	if err != nil {
 		return err
 	}
 	armed = true
@@ -55,12 +58,12 @@ func (h *Holder) hold(ctx context.Context, l *line) error {
 		_, err := c.Stream.Read(make([]byte, 1)) // the member sends nothing more
 		l.cancel(fmt.Errorf("the lifeline broke: %v", err))
 	})
-	h.beginChanges(l)
+	h.queueAllSessions(l)
 	for {
 		if err := h.writeChanges(ctx, c, l); err != nil {
 			return err
 		}
-		h.noteArmed(l)
+		h.markArmed(l, olderLeader)
 		select {
 		case <-l.wake:
 		case <-ctx.Done():
@@ -74,7 +77,8 @@ func (h *Holder) writeChanges(ctx context.Context, c Conn, l *line) error {
 	changes, written := h.takeChanges(l)
 	defer close(written)
 	var b []byte
-	for _, op := range []operation{opForget, opName} { // in this order the member never has too many
+	// Ended sessions go first, so that the member never has more than SessionsMax names.
+	for _, op := range []operation{opForget, opName} {
 		for session, change := range changes {
 			if change == op {
 				b = appendMessage(b, op, session)
@@ -84,7 +88,8 @@ func (h *Holder) writeChanges(ctx context.Context, c Conn, l *line) error {
 	if len(b) == 0 {
 		return nil
 	}
-	// ctx comes second: this deadline may have replaced the one that interrupts.
+	// Check ctx after setting the deadline, which may have replaced the deadline by which the end
+	// of ctx interrupts the write.
 	if err := errors.Join(c.Stream.SetWriteDeadline(time.Now().Add(writeTimeout)), ctx.Err()); err != nil {
 		return err
 	}
@@ -98,8 +103,8 @@ func hangUp(c Conn, armed bool) {
 	if err == nil {
 		_, err = c.Stream.Write(appendMessage(nil, opGoodbye, 0))
 	}
-	// Without the key, nothing more reaches a member that has armed the lifeline, and the reset does
-	// reach a proxy in between.
+	// Remove the key in two cases. If the goodbye failed, the member must drop all that follows. If
+	// the lifeline is not armed, a proxy may be in between, and it accepts only an unsigned reset.
 	if err != nil || !armed {
 		c.Socket.Unsign()
 	}

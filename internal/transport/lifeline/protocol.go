@@ -9,29 +9,36 @@ import (
 	"time"
 )
 
-// After the hello, both ends arm the lifeline:
+// After the hello, the holder sends a key, and both ends arm the lifeline:
 //
 //	holder                       member
-//	key, flags            ───▶
+//	key                   ───▶
 //	sets the key                 sets the key; the socket must be idle
 //	                      ◀───   nonce
 //	pins the socket
-//	nonce                 ───▶   the socket must be idle
-//	                      ◀───   armedByte
+//	nonce, flags          ───▶   the socket must be idle
+//	                      ◀───   confirmation
 //
-// From then on only the holder sends: a socket that is closed with unread data sends a reset, and no
-// FIN. Each message is an operation and a session's ID.
+// From then on only the holder sends, because a socket that is closed with unread data sends a
+// reset instead of a FIN. Each message is an operation and a session's ID.
+//
+// The key is the last thing that goes through TLS. The rest is signed and not encrypted: it holds
+// no secret, and the state of TLS would cost a member 8 KiB for each of thousands of lifelines.
 
 const (
 	keyBytes     = 32
 	nonceBytes   = 16
 	messageBytes = 1 + 8
-	armedByte    = 1
+
+	// The member confirms an armed lifeline with one of these bytes.
+	confirmArmed       = 1
+	confirmOlderLeader = 2 // armed, but the cell leader has a release that ignores proofs
 
 	// flagDiskless says that the holder is a member that cannot come back. Other flags are ignored.
 	flagDiskless = 1 << 0
 
-	// armTimeout allows for a few retransmissions: a segment that comes before its key is dropped.
+	// armTimeout allows for a few retransmissions: the kernel drops a signed segment that
+	// arrives before the key is set.
 	armTimeout = 3 * time.Second
 
 	// SessionsMax is how many sessions one lifeline names at a time.
@@ -42,84 +49,97 @@ const (
 type operation uint8
 
 const (
-	opName    operation = iota + 1 // the session is one of this process
+	opName    operation = iota + 1 // the session belongs to the holder's process
 	opForget                       // the session has ended
-	opGoodbye                      // the lifeline ends, and the process does not; no session
+	opGoodbye                      // the lifeline ends while the process lives; the session is 0
 )
 
+// errNotIdle means that the member's socket holds a segment that may be unsigned.
 var errNotIdle = errors.New("something came that may be unsigned")
 
 func appendMessage(b []byte, op operation, session uint64) []byte {
 	return binary.LittleEndian.AppendUint64(append(b, byte(op)), session)
 }
 
-// armAsHolder is the holder's part of arming. Whatever it returns, the member may count the lifeline
-// as armed, so only hangUp may end it.
-func armAsHolder(c Conn, diskless bool) error {
+// Key is the secret with which the kernels sign the segments of one lifeline.
+type Key [keyBytes]byte
+
+// SendKey makes a random key, and writes it to the stream that has carried the hello.
+func SendKey(stream io.Writer) (Key, error) {
+	var key Key
+	rand.Read(key[:])
+	_, err := stream.Write(key[:])
+	return key, err
+}
+
+// ReceiveKey reads the key that SendKey wrote.
+func ReceiveKey(stream io.Reader) (Key, error) {
+	var key Key
+	_, err := io.ReadFull(stream, key[:])
+	return key, err
+}
+
+// armAsHolder is the holder's part of arming. It returns whether the member knows that the cell
+// leader has an older release. Even after an error the member may count the lifeline as armed, so
+// only hangUp may end the connection.
+func armAsHolder(c Conn, diskless bool) (olderLeader bool, err error) {
+	if err := c.Socket.Sign(c.Key[:]); err != nil {
+		return false, err
+	}
 	if err := c.Stream.SetDeadline(time.Now().Add(armTimeout)); err != nil {
-		return err
+		return false, err
 	}
-	var offer [keyBytes + 1]byte
-	rand.Read(offer[:keyBytes])
-	if diskless {
-		offer[keyBytes] = flagDiskless
-	}
-	if _, err := c.Stream.Write(offer[:]); err != nil {
-		return err
-	}
-	if err := c.Socket.Sign(offer[:keyBytes]); err != nil {
-		return err
-	}
-	var nonce [nonceBytes]byte
-	if err := readSigned(c, nonce[:]); err != nil {
-		return err
+	var echo [nonceBytes + 1]byte
+	if err := readSigned(c, echo[:nonceBytes]); err != nil {
+		return false, err
 	}
 	if err := c.Socket.Pin(); err != nil {
-		return err
+		return false, err
 	}
-	if _, err := c.Stream.Write(nonce[:]); err != nil {
-		return err
+	if diskless {
+		echo[nonceBytes] = flagDiskless
 	}
-	if err := readSigned(c, make([]byte, 1)); err != nil {
-		return err
+	if _, err := c.Stream.Write(echo[:]); err != nil {
+		return false, err
 	}
-	return c.Stream.SetDeadline(time.Time{})
+	var confirmation [1]byte
+	if err := readSigned(c, confirmation[:]); err != nil {
+		return false, err
+	}
+	return confirmation[0] == confirmOlderLeader, c.Stream.SetDeadline(time.Time{})
 }
 
 // armAsMember is the member's part of arming. It returns the holder's flags.
-func armAsMember(c Conn) (flags byte, err error) {
+func armAsMember(c Conn, confirmation byte) (flags byte, err error) {
 	if err := c.Stream.SetDeadline(time.Now().Add(armTimeout)); err != nil {
 		return 0, err
 	}
-	var offer [keyBytes + 1]byte
-	if _, err := io.ReadFull(c.Stream, offer[:]); err != nil {
-		return 0, err
-	}
-	if err := c.Socket.Sign(offer[:keyBytes]); err != nil {
+	if err := c.Socket.Sign(c.Key[:]); err != nil {
 		return 0, err
 	}
 	if !c.Socket.Idle() {
 		return 0, errNotIdle
 	}
-	var nonce, echo [nonceBytes]byte
+	var nonce [nonceBytes]byte
 	rand.Read(nonce[:])
 	if _, err := c.Stream.Write(nonce[:]); err != nil {
 		return 0, err
 	}
+	var echo [nonceBytes + 1]byte
 	if err := readSigned(c, echo[:]); err != nil {
 		return 0, err
 	}
-	if echo != nonce || !c.Socket.Idle() {
+	if [nonceBytes]byte(echo[:]) != nonce || !c.Socket.Idle() {
 		return 0, errNotIdle
 	}
-	if _, err := c.Stream.Write([]byte{armedByte}); err != nil {
+	if _, err := c.Stream.Write([]byte{confirmation}); err != nil {
 		return 0, err
 	}
-	return offer[keyBytes], c.Stream.SetDeadline(time.Time{})
+	return echo[nonceBytes], c.Stream.SetDeadline(time.Time{})
 }
 
-// readSigned fills b after the key was set. A time-out is ErrUnsigned: the connection has worked
-// until then.
+// readSigned fills b after the key was set. It returns ErrUnsigned for a timeout, because the
+// connection worked as long as its segments were unsigned.
 func readSigned(c Conn, b []byte) error {
 	_, err := io.ReadFull(c.Stream, b)
 	if errors.Is(err, os.ErrDeadlineExceeded) {

@@ -13,13 +13,15 @@ import (
 )
 
 // keepAlive keeps connection tracking from forgetting a lifeline, which is silent for as long as
-// the sessions stay the same. It also ends a lifeline whose other machine is gone for 15 s.
+// the sessions stay the same. It also ends a lifeline if the other machine has not answered for 15
+// s.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 5}
 
-var errNoSignatures = fmt.Errorf("%w: the kernel does not sign TCP segments (gVisor, FIPS mode, or Linux before 5.8)", ErrUnsupported)
+var errNoSignatures = fmt.Errorf(
+	"%w: the kernel does not sign TCP segments (gVisor, FIPS mode, or Linux before 5.8)", ErrUnsupported)
 
-// Supported returns ErrUnsupported if this system can have no lifelines. On Linux only a socket can
-// tell; see KernelSocket.
+// Supported returns ErrUnsupported if this system can have no lifelines. On Linux it returns nil,
+// because only KernelSocket can find out.
 func Supported() error { return nil }
 
 // kernelSocket is a TCP socket of Linux.
@@ -27,10 +29,10 @@ type kernelSocket struct {
 	conn    *net.TCPConn
 	raw     syscall.RawConn
 	domain  int    // AF_INET or AF_INET6
-	cookie  uint64 // the kernel's name for the socket, which no other socket has
-	mapping []byte // nil before Pin
+	cookie  uint64 // the kernel's unique ID of the socket (SO_COOKIE)
+	mapping []byte // the memory mapping that keeps the socket open; nil before Pin
 
-	// setOption is unix.SetsockoptTCPMD5Sig, unless a test plays another kernel.
+	// setOption is unix.SetsockoptTCPMD5Sig, unless a test simulates another kernel.
 	setOption func(fd, level, option int, key *unix.TCPMD5Sig) error
 }
 
@@ -50,7 +52,7 @@ func newKernelSocket(conn net.Conn, setOption func(int, int, int, *unix.TCPMD5Si
 		return nil, err
 	}
 	s := &kernelSocket{conn: tcp, raw: raw, setOption: setOption}
-	if err := s.control(s.inspect); err != nil {
+	if err := s.withDescriptor(s.checkSigning); err != nil {
 		return nil, err
 	}
 	if err := tcp.SetKeepAliveConfig(keepAlive); err != nil {
@@ -59,11 +61,12 @@ func newKernelSocket(conn net.Conn, setOption func(int, int, int, *unix.TCPMD5Si
 	return s, nil
 }
 
-// inspect learns what the socket is, and tests that the kernel keeps keys for it.
-func (s *kernelSocket) inspect(fd int) error {
+// checkSigning tests that the socket is plain TCP and that the kernel keeps keys for it. It also
+// records the socket's domain and cookie.
+func (s *kernelSocket) checkSigning(fd int) error {
 	protocol, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PROTOCOL)
 	if err != nil || protocol == 0 {
-		return errNoSignatures // a kernel that does not even tell
+		return errNoSignatures // the kernel does not report the protocol
 	}
 	if protocol != unix.IPPROTO_TCP {
 		return fmt.Errorf("%w: the socket is not plain TCP", ErrUnsupported)
@@ -72,12 +75,13 @@ func (s *kernelSocket) inspect(fd int) error {
 	if err != nil {
 		return os.NewSyscallError("getsockopt", err)
 	}
-	err = s.setKey(fd, s.wildcards()[0], nil)
+	err = s.setKey(fd, s.wildcardAddrs()[0], nil)
 	if !errors.Is(err, unix.ENOENT) {
 		return errNoSignatures
 	}
-	// FIPS mode refuses only to set a key. This one is for an address that no peer has.
-	unused := unix.TCPMD5Sig{Addr: s.wildcards()[0], Keylen: 1}
+	// A kernel in FIPS mode fails only when a key is set. So set a key for an address that no peer
+	// has.
+	unused := unix.TCPMD5Sig{Addr: s.wildcardAddrs()[0], Keylen: 1}
 	if errors.Is(s.setOption(fd, unix.IPPROTO_TCP, unix.TCP_MD5SIG, &unused), unix.EOPNOTSUPP) {
 		return errNoSignatures
 	}
@@ -85,8 +89,8 @@ func (s *kernelSocket) inspect(fd int) error {
 	return os.NewSyscallError("getsockopt", err)
 }
 
-// control runs f with the descriptor.
-func (s *kernelSocket) control(f func(fd int) error) error {
+// withDescriptor calls f with the socket's file descriptor.
+func (s *kernelSocket) withDescriptor(f func(fd int) error) error {
 	var inner error
 	if err := s.raw.Control(func(fd uintptr) { inner = f(int(fd)) }); err != nil {
 		return err
@@ -94,9 +98,9 @@ func (s *kernelSocket) control(f func(fd int) error) error {
 	return inner
 }
 
-// wildcards returns an address of each family that the socket can speak. An IPv6 socket speaks IPv4
-// too, and the kernel keeps the keys of the two families apart.
-func (s *kernelSocket) wildcards() []unix.SockaddrStorage {
+// wildcardAddrs returns the wildcard address of each family that the socket supports. An IPv6
+// socket supports IPv4 too, and the kernel keeps the keys of the two families apart.
+func (s *kernelSocket) wildcardAddrs() []unix.SockaddrStorage {
 	unspecified := unix.SockaddrStorage{Family: uint16(s.domain)}
 	if s.domain == unix.AF_INET {
 		return []unix.SockaddrStorage{unspecified}
@@ -116,8 +120,8 @@ func (s *kernelSocket) setKey(fd int, family unix.SockaddrStorage, key []byte) e
 }
 
 func (s *kernelSocket) Sign(key []byte) error {
-	return s.control(func(fd int) error {
-		for _, family := range s.wildcards() {
+	return s.withDescriptor(func(fd int) error {
+		for _, family := range s.wildcardAddrs() {
 			if err := s.setKey(fd, family, key); err != nil {
 				return fmt.Errorf("set the key for TCP signatures: %w", err)
 			}
@@ -127,9 +131,9 @@ func (s *kernelSocket) Sign(key []byte) error {
 }
 
 func (s *kernelSocket) Unsign() {
-	_ = s.control(func(fd int) error {
-		for _, family := range s.wildcards() {
-			_ = s.setKey(fd, family, nil) // there may be none
+	_ = s.withDescriptor(func(fd int) error {
+		for _, family := range s.wildcardAddrs() {
+			_ = s.setKey(fd, family, nil) // fails if no key is set
 		}
 		return nil
 	})
@@ -138,7 +142,7 @@ func (s *kernelSocket) Unsign() {
 func (s *kernelSocket) Idle() bool {
 	var memory [unix.SK_MEMINFO_VARS]uint32
 	size := uint32(unsafe.Sizeof(memory))
-	err := s.control(func(fd int) error {
+	err := s.withDescriptor(func(fd int) error {
 		_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.SOL_SOCKET, unix.SO_MEMINFO,
 			uintptr(unsafe.Pointer(&memory)), uintptr(unsafe.Pointer(&size)), 0)
 		if errno != 0 {
@@ -151,10 +155,10 @@ func (s *kernelSocket) Idle() bool {
 
 func (s *kernelSocket) Finished() bool { return s.inState(unix.BPF_TCP_CLOSE_WAIT) }
 
-// inState reports whether the connection is in this state of TCP.
+// inState reports whether the connection is in the given TCP state.
 func (s *kernelSocket) inState(state uint8) bool {
 	var info *unix.TCPInfo
-	err := s.control(func(fd int) (err error) {
+	err := s.withDescriptor(func(fd int) (err error) {
 		info, err = unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
 		return err
 	})
@@ -162,7 +166,7 @@ func (s *kernelSocket) inState(state uint8) bool {
 }
 
 func (s *kernelSocket) Pin() error {
-	return s.control(func(fd int) error {
+	return s.withDescriptor(func(fd int) error {
 		mapping, err := unix.Mmap(fd, 0, os.Getpagesize(), unix.PROT_READ, unix.MAP_SHARED)
 		if err != nil {
 			return fmt.Errorf("map the socket: %w", err)
@@ -176,7 +180,8 @@ func (s *kernelSocket) Pin() error {
 	})
 }
 
-// ownsDescriptor reports whether fd still stands for the socket. If so, it has done so all along.
+// ownsDescriptor reports whether fd still refers to this socket. If it does, no other code has
+// closed fd so far.
 func (s *kernelSocket) ownsDescriptor(fd int) bool {
 	cookie, err := unix.GetsockoptUint64(fd, unix.SOL_SOCKET, unix.SO_COOKIE)
 	return err == nil && cookie == s.cookie
@@ -184,14 +189,15 @@ func (s *kernelSocket) ownsDescriptor(fd int) bool {
 
 func (s *kernelSocket) Reset() {
 	resets := false
-	_ = s.control(func(fd int) error {
+	_ = s.withDescriptor(func(fd int) error {
 		err := unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 		resets = err == nil && s.ownsDescriptor(fd)
 		return nil
 	})
 	_ = s.conn.Close()
 	// If other code has closed the descriptor, the mapping is the last reference, and removing it
-	// would send a signed FIN from a process that lives. It stays until the process ends.
+	// would send a signed FIN from a process that lives. So the mapping then stays until the
+	// process ends.
 	if resets && s.mapping != nil {
 		_ = unix.Munmap(s.mapping)
 		s.mapping = nil

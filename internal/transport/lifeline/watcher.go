@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"slices"
 	"sync"
 	"time"
@@ -13,8 +14,8 @@ import (
 
 // Proof says that the process at the other end of a lifeline has ended.
 type Proof struct {
-	Sessions []uint64 // those that it had named, in rising order
-	Diskless bool     // it was a member that cannot come back
+	Sessions []uint64 // the sessions that the process had named, in rising order
+	Diskless bool     // the process was a member that cannot come back
 }
 
 // Watcher is a member's end of all lifelines. Its zero value is ready, and its methods are safe for
@@ -22,30 +23,38 @@ type Proof struct {
 type Watcher struct {
 	mu struct {
 		sync.Mutex
-		armed   int
-		unarmed map[string]time.Time // holders whose last attempt ended with ErrUnsigned, and when
+		streams     map[net.Conn]struct{} // all lifelines, also while they are being armed
+		armed       int                   // the number of armed lifelines
+		unarmed     map[string]time.Time  // for each holder, when its last attempt failed with ErrUnsigned
+		olderLeader bool                  // the cell leader has a release that ignores proofs
 	}
 }
 
 const (
-	unarmedMax   = 8
-	unarmedLasts = unarmedPauseMax + time.Minute // a holder that is still there has tried again by then
+	unarmedMax = 8 // how many holders without a lifeline Status names
+
+	// unarmedRetention is how long Status names a holder after its failed attempt. A holder that
+	// still runs has tried again by then.
+	unarmedRetention = unarmedPauseMax + time.Minute
 )
 
 var errGoodbye = errors.New("the holder said goodbye")
 
 // Watch arms a lifeline and reads it until it ends. It returns a proof, or why there is none, and
-// ends the connection. holder is how Status names the other end; "" keeps it out. To interrupt
-// Watch, close the connection below TLS.
+// ends the connection. holder is the name of the other end in Status, or "" for none. To
+// interrupt Watch, close c.Stream.
 func (w *Watcher) Watch(c Conn, holder string) (Proof, error) {
 	defer c.Socket.Reset()
-	flags, err := armAsMember(c)
-	w.noteAttempt(holder, err)
+	confirmation := w.addStream(c.Stream)
+	defer w.removeStream(c.Stream)
+	flags, err := armAsMember(c, confirmation)
+	w.recordAttempt(holder, err)
 	if err != nil {
-		c.Socket.Unsign() // or a proxy in between would drop the reset, and keep the connection
+		// A proxy in between would drop a signed reset, and keep the connection.
+		c.Socket.Unsign()
 		return Proof{}, err
 	}
-	defer w.noteEnd()
+	defer w.decrementArmed()
 	sessions, err := readUntilFIN(c)
 	if err != nil {
 		return Proof{}, err
@@ -83,7 +92,44 @@ func readUntilFIN(c Conn) ([]uint64, error) {
 	}
 }
 
-func (w *Watcher) noteAttempt(holder string, err error) {
+// SetOlderLeader says whether the cell leader has a release that ignores proofs. A holder learns
+// this only while it arms a lifeline. So a change ends all lifelines without a proof, and their
+// holders arm new ones.
+func (w *Watcher) SetOlderLeader(older bool) {
+	var outdated []net.Conn
+	w.mu.Lock()
+	if older != w.mu.olderLeader {
+		w.mu.olderLeader = older
+		outdated = slices.Collect(maps.Keys(w.mu.streams))
+	}
+	w.mu.Unlock()
+	for _, stream := range outdated {
+		_ = stream.Close()
+	}
+}
+
+// addStream registers a lifeline for SetOlderLeader, and returns the byte that is to confirm it.
+func (w *Watcher) addStream(stream net.Conn) (confirmation byte) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.mu.streams == nil {
+		w.mu.streams = make(map[net.Conn]struct{})
+	}
+	w.mu.streams[stream] = struct{}{}
+	if w.mu.olderLeader {
+		return confirmOlderLeader
+	}
+	return confirmArmed
+}
+
+func (w *Watcher) removeStream(stream net.Conn) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	delete(w.mu.streams, stream)
+}
+
+// recordAttempt records for Status how an attempt to arm a lifeline has ended.
+func (w *Watcher) recordAttempt(holder string, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.mu.unarmed, holder)
@@ -99,19 +145,19 @@ func (w *Watcher) noteAttempt(holder string, err error) {
 	}
 }
 
-// forgetOldAttempts is called with mu held.
+// forgetOldAttempts drops failed attempts after unarmedRetention. The caller holds w.mu.
 func (w *Watcher) forgetOldAttempts() {
-	maps.DeleteFunc(w.mu.unarmed, func(_ string, at time.Time) bool { return time.Since(at) > unarmedLasts })
+	maps.DeleteFunc(w.mu.unarmed, func(_ string, at time.Time) bool { return time.Since(at) > unarmedRetention })
 }
 
-func (w *Watcher) noteEnd() {
+func (w *Watcher) decrementArmed() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mu.armed--
 }
 
-// Status returns how many lifelines are armed, and up to eight holders that lately could arm none
-// because of ErrUnsigned.
+// Status returns how many lifelines are armed, and up to eight holders whose recent attempts
+// failed with ErrUnsigned.
 func (w *Watcher) Status() (armed int, unarmed []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
