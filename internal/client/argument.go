@@ -12,11 +12,12 @@ package client
 //   1. The caller's goroutine checks path and size against the member's limits, takes a session and
 //      a sequence number, and encodes the command once, as on a node. Cell.retry makes attempts
 //      with these bytes, each at the member that is home by then.
-//   2. An attempt (memberConn.call) is one call on the stream. At the member, conn.Call runs in one
-//      of a bounded number of goroutines. KeepAlives and commands that release something have a
-//      bound of their own. The member does not trust the client, so screen.admits decodes the
-//      command and checks its principal, kind, path and sizes again. Then Node.Propose tries to
-//      bring the command into the log, for at most AnswerTime (2 s).
+//   2. An attempt (memberConn.call) is one call on the stream. At the member, clientConn.Call runs
+//      in one of a bounded number of goroutines. KeepAlives and commands that release something
+//      have a bound of their own. The member does not trust the client, so
+//      callChecker.checkRawCommand decodes the command and checks its principal, kind, path and
+//      sizes again. Then Node.Propose tries to bring the command into the log, for at most
+//      AnswerTime (2 s).
 //   3. The answer is an outcome: the state machine's result, refused, unknown, or full. A member
 //      that has no result within 2 s says so, and the client asks again. With a shorter time, calls
 //      would lose their places in the queue of a busy cell. So a member that is silent for 4 s is
@@ -81,7 +82,7 @@ package client
 //
 // A member pushes four events to a client: a grant, the refusal of a campaign, the release of a
 // lock, and the end of a session. It does so for the sessions of which the client has sent a
-// command or a KeepAlive (conn.track). The events come from fsm.ApplyBatch through
+// command or a KeepAlive (clientConn.trackSessions). The events come from fsm.ApplyBatch through
 // server.Clients.Happened. Their frames go into the stream's buffer and never wait. A client that
 // is a megabyte behind loses the stream.
 //

@@ -15,10 +15,11 @@ package cache
 //   1. Client.cached finds nothing in the store, and asks the cell leader for a fill
 //      (nearcache.Cache.Fill). If no leader can be reached, the Client asks its home as if it had
 //      no cache.
-//   2. On the leader, caches.fill first notes that this client has the entry (Registry.Register).
-//      Then it notes the commit index, joins a confirm round, waits for the index and reads. The
-//      answer says whether the client may keep the entry, and under which cache lease. It also has
-//      the number of the newest invalidation that the client had been sent at the registration.
+//   2. On the leader, cacheTracker.serveFill first notes that this client has the entry
+//      (Registry.Register). Then it notes the commit index, joins a confirm round, waits for the
+//      index and reads. The answer says whether the client may keep the entry, and under which
+//      cache lease. It also has the number of the newest invalidation that the client had been sent
+//      at the registration.
 //   3. Store.Fill keeps the entry. From now on Client.Get finds it there, and looks at the clock.
 //   4. A command that touches the entry reaches the leader's proposer. Entry.Admit looks at each
 //      command before it is proposed, and Of tells what the command touches. If that is a
@@ -47,14 +48,14 @@ package cache
 // writers nothing.
 //
 // The leader grants the cache lease in the same step as a KeepAlive of the session
-// (caches.confirm). So a grant needs a proof of leadership that is newer than the receipt, and a
-// session whose end has not been decided. The step also extends the session's lease beyond the
-// cache lease, so no session expires while its client's cache lease runs. When a Client ends its
-// session itself, it drops everything first (Client.uncache). So nothing is cached under a session
-// that has ended, and the leader stops waiting for its client (Registry.Ended). A session that ends
-// by a lifeline may end within its cache lease, but then the process has ended, and its cache with
-// it. The leader does not rely on that before the end: the command waits for the dead client like
-// any other.
+// (cacheTracker.confirmLease). So a grant needs a proof of leadership that is newer than the
+// receipt, and a session whose end has not been decided. The step also extends the session's lease
+// beyond the cache lease, so no session expires while its client's cache lease runs. When a Client
+// ends its session itself, it drops everything first (Client.uncache). So nothing is cached under a
+// session that has ended, and the leader stops waiting for its client (Registry.Ended). A session
+// that ends by a lifeline may end within its cache lease, but then the process has ended, and its
+// cache with it. The leader does not rely on that before the end: the command waits for the dead
+// client like any other.
 //
 // # Why a cached Get is linearizable
 //
@@ -82,12 +83,12 @@ package cache
 //
 // Later terms. Let a leader of a later term be elected. It proposes no command of any client, and
 // decides nothing by one, until each session that its state marks as caching has named the new
-// term, or until LeaderLease has passed since its barrier (caches.start, Term.Open). The mark is in
-// the log since the session was opened, so it lies below the barrier. A former leader cannot have
-// granted a lease to a call that it received after the election, because its confirm round would
-// have failed, as for reads. So each granted call was sent before the barrier, and its lease ends
-// before the wait does. A client names a term only after an answer of this term's leader. At this
-// answer it dropped everything of earlier terms, and it refuses their answers from then on
+// term, or until LeaderLease has passed since its barrier (cacheTracker.start, Term.Open). The mark
+// is in the log since the session was opened, so it lies below the barrier. A former leader cannot
+// have granted a lease to a call that it received after the election, because its confirm round
+// would have failed, as for reads. So each granted call was sent before the barrier, and its lease
+// ends before the wait does. A client names a term only after an answer of this term's leader. At
+// this answer it dropped everything of earlier terms, and it refuses their answers from then on
 // (Store.adopt). It is not enough that a client reports an empty cache and no term
 // (Registry.Flushed): an answer of the former leader, which may be the same member, may be on its
 // way to the client.
@@ -126,11 +127,11 @@ package cache
 // only). This replaces "Later terms" above.
 //
 // A leader that hands over gives up its read leases before they end. First it stops granting leases
-// to members (Term.leasing, checked in the step that builds the answer). Then it has all members
-// drop everything (Registry.EmptyMembers), and only then it releases the voters. The answer to an
-// earlier call finds its registration gone (Registry.Stands), also if the leader stays after all
-// and the read lease behind the answer is over. If such an answer renews a lease, this lease ends
-// before those of later registrations, because leases count from the sending.
+// to members (Term.mayUseReadLeases, checked in the step that builds the answer). Then it has all
+// members drop everything (Registry.EmptyMembers), and only then it releases the voters. The answer
+// to an earlier call finds its registration gone (Registry.Stands), also if the leader stays after
+// all and the read lease behind the answer is over. If such an answer renews a lease, this lease
+// ends before those of later registrations, because leases count from the sending.
 //
 // Contents do not travel. The leader's answer to a fill names a commit index that was noted after
 // the registration. The member takes the entry from its own state, once this state has everything
@@ -144,7 +145,7 @@ package cache
 //
 // Fewer registrations. Each entry that a member keeps costs its next writer a round trip. So a
 // member asks for an entry only when it is read a second time within a second or two, and has not
-// changed in between (firstReads). A scan costs writers nothing, and neither does an entry that
+// changed in between (recentReads). A scan costs writers nothing, and neither does an entry that
 // changes as often as it is read. A member that reads nothing for a lease does not renew it, and
 // then stops polling.
 //

@@ -26,8 +26,8 @@ package readlease
 //  2. So X votes after it promised. A request for its vote waits until the promise ends (Vote, in
 //     the transport's handleRaftRPC). If X is C, raft casts its own vote at once, but its requests
 //     to the others wait (Wait, in the transport's RequestVote). Without their answers X has no
-//     majority, unless it is the only voter. In that case Term.open waits before the new term does
-//     anything.
+//     majority, unless it is the only voter. In that case Term.startDuties waits before the new
+//     term does anything.
 //  3. The promise of X began after s. It is longer than the lease, by more than two clocks can
 //     differ if each is within 1 % of real time. So the lease is over when X votes, and when C is
 //     elected.
@@ -37,13 +37,13 @@ package readlease
 // was removed a moment ago may still be reading.
 //
 // A voter promises nothing to a leader that its raft no longer follows (AnswerReadLease), and a
-// leader whose disk hangs asks for no promise (Term.leasing). Safety needs neither rule, but
-// without them readers would delay the successor of such a leader.
+// leader whose disk hangs asks for no promise (Term.mayUseReadLeases). Safety needs neither rule,
+// but without them readers would delay the successor of such a leader.
 //
 // Two majorities share a voter if their configurations are at most one change apart. L makes no
 // second change until all leases from rounds before the first change are over
-// (changer.awaitOldLeases). A new leader need not wait for the leases of earlier leaders before it
-// changes members: as shown above, they ended before its election.
+// (memberChanger.awaitOldLeases). A new leader need not wait for the leases of earlier leaders
+// before it changes members: as shown above, they ended before its election.
 //
 // # Why a read under a lease is linearizable
 //
@@ -58,8 +58,8 @@ package readlease
 //
 // Promises would leave the cell without a leader for a moment after a hand-over. So the leader
 // first stops taking leases and drops its own, then makes the members drop their caches, and then
-// releases the voters, naming term and round (Term.retire). A voter keeps a promise that it has
-// made since for a later round or a later leader. If a member cannot be reached in time, the
+// releases the voters, naming term and round (Term.suspendReadLeases). A voter keeps a promise that
+// it has made since for a later round or a later leader. If a member cannot be reached in time, the
 // successor only has to wait for the rest of the promise.
 //
 // # What it costs
