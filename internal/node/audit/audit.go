@@ -1,11 +1,13 @@
 // Package audit checks that the members of a cell have the same state.
 //
-// Members that executed the same log differ only if a machine computed or stored something wrongly. To detect that, the state machine
-// keeps a running hash. A node's [Marks] are the values of this hash at the last few multiples of 1,000 entries. [Judge] finds the
-// marks that a majority of the voters has. With [Compare], which Marks.Differ calls, a member finds out whether it differs and must
-// stop.
+// Members that executed the same log differ only if a machine computed or stored something wrongly.
+// To detect that, the state machine keeps a running hash. A node's [Marks] are the values of this
+// hash at the last few multiples of 1,000 entries. [Judge] finds the marks that a majority of the
+// voters has. With [Compare], which Marks.Differ calls, a member finds out whether it differs and
+// must stop.
 //
-// The package is pure except for the mutex of Marks. Package leadership decides when to ask the members.
+// The package is pure except for the mutex of Marks. Package leadership decides when to ask the
+// members.
 package audit
 
 import (
@@ -22,27 +24,29 @@ import (
 	"github.com/chubbygo/chubby/internal/storage"
 )
 
-// kept is how many marks a node remembers: members that compare them are less than so many thousand entries apart.
-const kept = 8
+// maxMarks is how many marks a node remembers. So two members can compare their states if they are
+// less than this many thousand entries apart.
+const maxMarks = 8
 
 // Marks are the newest marks that a node has passed, in the order of their indexes.
 type Marks struct {
 	sync.Mutex
-	list   []state.Mark // replaced, never changed
-	agreed uint64       // the last index at which this node had the hash of a majority
+	list        []state.Mark // the slice is replaced, never changed in place
+	agreedIndex uint64       // the last index at which this node had the hash of a majority
 }
 
-// Passed notes the mark of a state if it is a new one.
+// Passed records the mark of root if it is newer than the recorded marks.
 func (m *Marks) Passed(root *state.State) {
 	index, hash := root.HashAt()
 	m.Lock()
 	defer m.Unlock()
 	if n := len(m.list); index != 0 && (n == 0 || m.list[n-1].Index < index) {
-		m.list = append(slices.Clone(m.list[max(0, n+1-kept):]), state.Mark{Index: index, Hash: hash})
+		m.list = append(slices.Clone(m.list[max(0, n+1-maxMarks):]), state.Mark{Index: index, Hash: hash})
 	}
 }
 
-// Jumped forgets the marks of a state that was replaced by a snapshot's: they are no longer what this node stands for.
+// Jumped is called when a snapshot has replaced the state. It forgets the old marks, which no
+// longer describe this node's state.
 func (m *Marks) Jumped(root *state.State) {
 	m.Lock()
 	m.list = nil
@@ -50,30 +54,33 @@ func (m *Marks) Jumped(root *state.State) {
 	m.Passed(root)
 }
 
-// Newest gives them. The list must not be changed.
+// Newest returns the recorded marks. The caller must not change the slice.
 func (m *Marks) Newest() []state.Mark {
 	m.Lock()
 	defer m.Unlock()
 	return m.list
 }
 
-// AgreedIndex is the last index at which this node is known to have had the hash of a majority.
+// AgreedIndex returns the last index at which this node is known to have had the hash of a
+// majority.
 func (m *Marks) AgreedIndex() uint64 {
 	m.Lock()
 	defer m.Unlock()
-	return m.agreed
+	return m.agreedIndex
 }
 
-// Differ compares this node's marks with what Judge found. The error says that the node must not go on.
+// Differ compares this node's marks with the result of Judge. If it returns an error, the node must
+// stop.
 func (m *Marks) Differ(found []state.Mark) error {
 	m.Lock()
 	defer m.Unlock()
 	agreed, err := Compare(m.list, found)
-	m.agreed = max(m.agreed, agreed)
+	m.agreedIndex = max(m.agreedIndex, agreed)
 	return err
 }
 
-// Compare gives the last index at which a member has what was found, or says where it has something else.
+// Compare compares a member's own marks with those that Judge found. It returns the last index at
+// which they agree, and an error if they differ at some index.
 func Compare(own, found []state.Mark) (agreed uint64, err error) {
 	for _, m := range own {
 		var others []string
@@ -87,25 +94,31 @@ func Compare(own, found []state.Mark) (agreed uint64, err error) {
 		case same && others == nil:
 			agreed = m.Index
 		case same:
-			return agreed, fmt.Errorf("%w: state: at index %d its hash is %016x here and %s on other voters, and no majority has the same; Recover the directory of the member that is right, or Restore a backup, and let the others join again with empty ones",
+			return agreed, fmt.Errorf("%w: state: at index %d its hash is %016x here and %s on other voters, "+
+				"and no majority has the same; Recover the directory of the member that is right, "+
+				"or Restore a backup, and let the others join again with empty ones",
 				fault.ErrCorrupt, m.Index, m.Hash, strings.Join(others, ", "))
 		case others != nil:
-			return agreed, storage.Corruptf("state", "at index %d its hash is %016x here and %s on a majority of the voters", m.Index, m.Hash, others[0])
+			return agreed, storage.Corruptf("state", "at index %d its hash is %016x here and %s on a majority of the voters",
+				m.Index, m.Hash, others[0])
 		}
 	}
 	return agreed, nil
 }
 
-// Judge gives, for the indexes of which it is known, the mark that a majority of the voters has; and where the voters
-// Differ and none can have a majority, all their marks. open means that they differ, and that voters who have not said
-// anything of that index could still make a majority; with final they are taken for lost.
+// Judge compares the marks that the voters reported. For each index, found has the mark of a
+// majority of the voters. If the voters differ at an index and no mark can reach a majority, found
+// has all their marks. open is true if the voters differ, and those that reported nothing for the
+// index could still make a majority. With final, these voters count as lost.
 //
-// Each hash covers those before it. So who agrees at one index agrees at all that are smaller, and what was open there is
-// settled.
-func Judge(voters []raft.ServerID, said map[raft.ServerID][]state.Mark, final bool) (found []state.Mark, open bool) {
+// Each hash covers those before it. So members that agree at one index agree at all smaller
+// indexes, and open questions there are settled.
+func Judge(
+	voters []raft.ServerID, reported map[raft.ServerID][]state.Mark, final bool,
+) (found []state.Mark, open bool) {
 	votes := make(map[uint64]map[state.Mark]int) // by index
 	for _, id := range voters {
-		for _, m := range said[id] {
+		for _, m := range reported[id] {
 			if votes[m.Index] == nil {
 				votes[m.Index] = make(map[state.Mark]int)
 			}
@@ -114,18 +127,18 @@ func Judge(voters []raft.ServerID, said map[raft.ServerID][]state.Mark, final bo
 	}
 	decided := false
 	for _, index := range slices.Backward(slices.Sorted(maps.Keys(votes))) {
-		var first state.Mark // the one with the most votes
+		var leading state.Mark // the mark with the most votes
 		missing := len(voters)
 		for m, n := range votes[index] {
 			missing -= n
-			if n > votes[index][first] {
-				first = m
+			if n > votes[index][leading] {
+				leading = m
 			}
 		}
-		most := votes[index][first]
+		most := votes[index][leading]
 		switch {
 		case most > len(voters)/2:
-			found, decided = append(found, first), true
+			found, decided = append(found, leading), true
 		case decided || len(votes[index]) == 1:
 		case most+missing > len(voters)/2 && !final:
 			open = true

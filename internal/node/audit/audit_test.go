@@ -12,7 +12,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state"
 )
 
-// Marks are written as a digit, the index, and a letter, the hash. said is by voter; "" did not answer.
+// Marks are written as a digit, the index, and a letter, the hash. said is by voter; "" did not
+// answer.
 func TestJudge(t *testing.T) {
 	parse := func(text string) (list []state.Mark) {
 		for _, w := range strings.Fields(text) {
@@ -79,7 +80,7 @@ func TestMarks(t *testing.T) {
 		pass(i)
 	}
 	list := marks.Newest()
-	if len(list) != kept || list[0].Index != 5000 || list[kept-1].Index != 12_000 {
+	if len(list) != maxMarks || list[0].Index != 5000 || list[maxMarks-1].Index != 12_000 {
 		t.Error(list)
 	}
 	again, err := state.ParseMarks(state.AppendMarks(nil, list))
@@ -94,7 +95,7 @@ func TestMarks(t *testing.T) {
 	}
 	// What another state had does not count against a snapshot's.
 	marks.Jumped(m.State())
-	if got := marks.Newest(); !slices.Equal(got, list[kept-1:]) {
+	if got := marks.Newest(); !slices.Equal(got, list[maxMarks-1:]) {
 		t.Error(got)
 	}
 }

@@ -14,19 +14,20 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Content is what a backup has.
+// Content summarizes what a backup contains.
 type Content struct {
 	Cell     string
 	Epoch    uint64
 	Revision uint64
 	Entries  int
-	Bytes    int64 // of paths and contents
+	Bytes    int64 // the total size of paths and contents
 }
 
-// Verify proves that Restore will take a backup: it reads all of it and judges the state in it, and writes nothing. Its errors are
-// those of Restore, and ErrCorrupt if the cell was wrong when the backup was taken.
+// Verify checks that Restore will accept a backup. It reads the whole backup, checks the invariants
+// of its state, and writes nothing. It returns the errors of Restore, and ErrCorrupt if the cell's
+// state was already wrong when the backup was taken.
 func Verify(r io.Reader) (Content, error) {
-	root, err := read(r)
+	root, err := readBackup(r)
 	if err == nil {
 		err = level.Speaks(root, level.Release)
 	}
@@ -37,52 +38,63 @@ func Verify(r io.Reader) (Content, error) {
 		return Content{}, fmt.Errorf("%w: the backup is whole, but the cell was not: %w", fault.ErrCorrupt, err)
 	}
 	n := root.Counts()
-	return Content{Cell: root.Cell(), Epoch: root.Epoch(), Revision: root.Revision(), Entries: n.Entries, Bytes: n.Bytes}, nil
+	return Content{
+		Cell:     root.Cell(),
+		Epoch:    root.Epoch(),
+		Revision: root.Revision(),
+		Entries:  n.Entries,
+		Bytes:    n.Bytes,
+	}, nil
 }
 
-// Node is what a store says about the node that is kept in it.
+// Node describes the node that is kept in a store.
 type Node struct {
 	ID, Cell string
 	Epoch    uint64
-	Members  []Server // of its cell, itself included, as it last heard
-	Damaged  bool     // Open refuses it: only Recover takes it
+	Members  []Server // the last known members of the node's cell, the node included
+	Damaged  bool     // Open refuses the node's files, and only Recover accepts them
 
-	Server raft.ServerID // by which raft knows it
+	Server raft.ServerID // the id by which raft knows the node
 	Conf   raft.Configuration
 }
 
-// Server is a member as a log has it.
+// Server is a member of the cell, as the raft log records it.
 type Server struct {
 	ID, Addr string
 	Voter    bool
 }
 
-// Inspect reads who the members of a closed node's cell are, of any node that Recover would take. It opens the node as each start
-// does. If it is refused as damaged, it reads a copy, which it makes in dir and removes: what can be saved of the files is still
-// for somebody to decide.
+// Inspect reads the identity and the cell's members from the directory of a closed node. It works
+// on every node that Recover would accept, and opens the store as a normal start does. If the store
+// is damaged, Inspect reads a temporary copy that it makes in dir. The damaged files stay as they
+// are, so that an operator can still decide what to do with them.
 func Inspect(dir string) (Node, error) {
-	n, err := inspect(storage.Config{Dir: dir, AnyIdentity: true})
+	n, err := inspectStore(storage.Config{Dir: dir, AnyIdentity: true})
 	if !errors.Is(err, fault.ErrCorrupt) {
 		return n, err
 	}
 	err = storage.ReadSalvaged(dir, func(dir string) (err error) {
-		n, err = inspect(storage.Config{Dir: dir, AnyIdentity: true, Lossy: true})
+		n, err = inspectStore(storage.Config{Dir: dir, AnyIdentity: true, Lossy: true})
 		return err
 	})
 	n.Damaged = true
 	return n, err
 }
 
-func inspect(c storage.Config) (n Node, err error) {
+func inspectStore(c storage.Config) (n Node, err error) {
 	s, err := storage.Open(c)
 	if err != nil {
 		return n, err
 	}
-	_, conf, err := latest(s)
+	_, conf, err := replayStore(s)
 	id := s.Identity()
 	n = Node{ID: id.ID, Cell: id.Cell, Epoch: id.Epoch, Server: id.Server(), Conf: conf}
 	for _, m := range witness.Nodes(conf).Servers {
-		n.Members = append(n.Members, Server{ID: transport.NodeID(m.ID), Addr: string(m.Address), Voter: m.Suffrage == raft.Voter})
+		n.Members = append(n.Members, Server{
+			ID:    transport.NodeID(m.ID),
+			Addr:  string(m.Address),
+			Voter: m.Suffrage == raft.Voter,
+		})
 	}
 	return n, errors.Join(err, s.Close())
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/chubbygo/chubby/internal/storage"
 )
 
-// Whoever asks a survivor's store for the members has changed nothing, and Recover takes it as before.
+// Whoever asks a survivor's store for the members has changed nothing, and Recover takes it as
+// before.
 func TestInspect(t *testing.T) {
 	p := remainsIn(t)["dir"]
 	survivor(t, p)
@@ -35,7 +36,8 @@ func TestInspect(t *testing.T) {
 	wantRecovered(t, standingOf(t, p))
 }
 
-// The members can be read where Open refuses the directory, and it is as damaged afterwards: Recover takes as much of it.
+// The members can be read where Open refuses the directory, and it is as damaged afterwards:
+// Recover takes as much of it.
 func TestInspectDamaged(t *testing.T) {
 	for name, damage := range map[string]func(b []byte){
 		"one of bolt's two first pages": func(b []byte) { clear(b[:4096]) },

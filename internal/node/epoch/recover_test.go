@@ -75,17 +75,17 @@ func persist(t *testing.T, root *state.State, sink raft.SnapshotSink) {
 	}
 }
 
-// survivor makes the store of one of three members: a snapshot up to entry 6, entries up to 12, the last of them perhaps
-// never committed, and term 3, in which nobody led yet.
+// survivor makes the store of one of three members: a snapshot up to entry 6, entries up to 12, the
+// last of them perhaps never committed, and term 3, in which nobody led yet.
 func survivor(t *testing.T, p *remains) {
 	t.Helper()
 	s := p.founded(t)
 	write(t, s, commands(2, 8, 1))
-	root, _, err := latest(s)
+	root, _, err := replayStore(s)
 	if err != nil || root.Index() != 8 {
 		t.Fatalf("the state at %d, %v", root.Index(), err)
 	}
-	_, members, _ := latest(s)
+	_, members, _ := replayStore(s)
 	sink, err := s.Snapshots().Create(raft.SnapshotVersionMax, 8, 1, members, 1, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -112,7 +112,7 @@ type standing struct {
 func standingOf(t *testing.T, p *remains) standing {
 	t.Helper()
 	s := p.open(t)
-	root, conf, err := latest(s)
+	root, conf, err := replayStore(s)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -147,8 +147,9 @@ func wantRecovered(t *testing.T, g standing) {
 	}
 }
 
-// Goal: a Recover that is interrupted at any step has done nothing or everything, and can be repeated. Method: each write
-// in turn fails, and on a memory disk what was not synced is lost; then the store is opened, then recovered again.
+// Goal: a Recover that is interrupted at any step has done nothing or everything, and can be
+// repeated. Method: each write in turn fails, and on a memory disk what was not synced is lost;
+// then the store is opened, then recovered again.
 func TestRecoverInterrupted(t *testing.T) {
 	for kind := range remainsIn(t) {
 		done, undone := 0, 0
@@ -251,7 +252,7 @@ func TestRecoverRefuses(t *testing.T) {
 		t.Fatal(err)
 	}
 	persist(t, state.New("c", 6), sink)
-	if _, _, err := latest(s); !errors.Is(err, fault.ErrCorrupt) {
+	if _, _, err := replayStore(s); !errors.Is(err, fault.ErrCorrupt) {
 		t.Errorf("the state of another epoch: %v", err)
 	}
 	if sink, err = s.Snapshots().Create(raft.SnapshotVersionMax, 9, 1, raft.Configuration{}, 1, nil); err != nil {
@@ -263,7 +264,7 @@ func TestRecoverRefuses(t *testing.T) {
 	if err := sink.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := latest(s); !errors.Is(err, fault.ErrCorrupt) {
+	if _, _, err := replayStore(s); !errors.Is(err, fault.ErrCorrupt) {
 		t.Errorf("no state: %v", err)
 	}
 }

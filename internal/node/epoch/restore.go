@@ -14,8 +14,8 @@ import (
 	"github.com/chubbygo/chubby/internal/storage/backup"
 )
 
-// Write writes a state as a backup, until ctx ends. The state is immutable, so its cell goes on meanwhile, and pays with the
-// memory for what it changes in the time.
+// Write writes a state as a backup, until ctx ends. The state is immutable, so the cell keeps
+// working meanwhile. The old versions of the entries that change in this time stay in memory.
 func Write(ctx context.Context, w io.Writer, root *state.State) error {
 	k := backup.NewWriter(contextWriter{ctx, w})
 	if _, err := root.WriteTo(k); err != nil {
@@ -37,34 +37,36 @@ func (w contextWriter) Write(p []byte) (int, error) {
 	return w.w.Write(p)
 }
 
-// Member is the node that Restore makes.
+// Member describes the node that Restore creates.
 type Member struct {
 	ID, Cell    string
-	Addr        string                // where others are told to find it
-	Dir         string                // absent or empty; "" = Disk
-	Disk        *hook.Disk            // empty
+	Addr        string                // the address at which other nodes reach the member
+	Dir         string                // must be absent or empty; if "", Restore uses Disk
+	Disk        *hook.Disk            // a disk in memory, which must be empty
 	InjectError func(op string) error // see storage.Config
 }
 
-// Restore makes the only member of a cell that has what the backup in r has. It reads all of that before it writes to the disk.
+// Restore creates the only member of a new cell, with the state of the backup in r. It reads the
+// whole backup before it writes to the disk.
 func Restore(r io.Reader, m Member) error {
-	// First what costs nothing; whoever makes the directory looks again.
+	// Make the cheap check first. storage.Build repeats it when it creates the directory.
 	if m.Dir != "" {
 		if err := storage.WantEmpty(m.Dir, ""); err != nil {
 			return err
 		}
 	}
-	root, err := read(r)
+	root, err := readBackup(r)
 	if err != nil {
 		return err
 	}
 	if root.Cell() != m.Cell {
-		return fmt.Errorf("%w: the backup is of cell %q, not %q; set Options.Cell to it", fault.ErrWrongCell, root.Cell(), m.Cell)
+		return fmt.Errorf("%w: the backup is of cell %q, not %q; set Options.Cell to it",
+			fault.ErrWrongCell, root.Cell(), m.Cell)
 	}
 	if err := level.Speaks(root, level.Release); err != nil {
 		return err
 	}
-	next, err := begin(root, 0, m.Addr)
+	next, err := prepareSuccession(root, 0, m.Addr)
 	if err != nil {
 		return fmt.Errorf("%w: backup: %w", fault.ErrCorrupt, err)
 	}
@@ -89,8 +91,8 @@ func Restore(r io.Reader, m Member) error {
 	return nil
 }
 
-// read reads a backup to its end. What it returns is what was backed up.
-func read(r io.Reader) (*state.State, error) {
+// readBackup reads a backup to its end, and returns the state in it.
+func readBackup(r io.Reader) (*state.State, error) {
 	root, err := state.Read(backup.NewReader(r))
 	switch {
 	case errors.Is(err, backup.ErrFormat), errors.Is(err, state.ErrVersion):

@@ -18,7 +18,7 @@ func backedUp(t *testing.T) []byte {
 	t.Helper()
 	m := state.NewMachine(state.New("c", 7))
 	for _, l := range commands(1, 3, 1) {
-		if err := execute(m, l); err != nil {
+		if err := applyEntry(m, l); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -30,7 +30,8 @@ func backedUp(t *testing.T) []byte {
 	return b.Bytes()
 }
 
-// What a backup has is there after Restore, in a newer epoch, and its only member is the one that was asked for.
+// What a backup has is there after Restore, in a newer epoch, and its only member is the one that
+// was asked for.
 func TestRestore(t *testing.T) {
 	backup := backedUp(t)
 	for name, p := range remainsIn(t) {
@@ -80,10 +81,11 @@ func TestWriteEndsWithContext(t *testing.T) {
 	}
 }
 
-// Each epoch and each revision that takes the place of another is above it, whatever the clock says.
+// Each epoch and each revision that takes the place of another is above it, whatever the clock
+// says.
 func TestEpochsAscend(t *testing.T) {
 	for _, old := range []uint64{0, 1, Now(), Now() + 1<<40} {
-		if e := after(old); e <= old {
+		if e := nextEpoch(old); e <= old {
 			t.Errorf("epoch %d after %d", e, old)
 		}
 	}
@@ -94,7 +96,7 @@ func TestEpochsAscend(t *testing.T) {
 		t.Fatal(err)
 	}
 	root, _ = m.Publish()
-	next, err := begin(root, 9, "h:1")
+	next, err := prepareSuccession(root, 9, "h:1")
 	if err != nil || next.Epoch != root.Epoch()+1 || next.Term != 9 || next.Index != root.Index()+1 {
 		t.Errorf("%+v, %v", next, err)
 	}

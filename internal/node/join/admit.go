@@ -16,32 +16,36 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Authorize keeps the streams between nodes to the members of the latest configuration. A certificate of the cell's authority makes
-// nobody a member, so it gives the calls of dialled clients, which have streams of their own, and no more.
+// Authorize allows streams between nodes only to the members of the latest configuration. A
+// certificate of the cell's authority does not make a node a member. It only allows the calls of
+// dialled clients, which have streams of their own.
 //
-// A node without a leader also listens to candidates whom it does not know, and to the one that became leader. It may have missed
-// how they became members, and theirs may be the only logs with which the cell can go on; see Vouch.
+// A node without a leader also accepts unknown candidates, and the candidate that became leader.
+// The node may have missed how they became members, and they may have the only logs with which the
+// cell can continue; see Vouch.
 func (r *Registrar) Authorize(from transport.PeerInfo, p wire.Purpose) error {
 	if p == wire.Found {
 		return nil
 	}
-	if !r.cell.running() {
+	if !r.cell.isRunning() {
 		return transport.ErrNotFounded // raft is starting; the dialler tries again
 	}
 	if _, ok := leadership.FindServer(r.cell.Configuration(), from.Server); ok {
 		return nil
 	}
-	r.call()
-	if r.cell.leader() == from.Server || p == wire.Control && !r.inContact() {
+	r.triggerMembershipCheck()
+	if r.cell.leader() == from.Server || p == wire.Control && !r.hasLeaderContact() {
 		return nil
 	}
 	return fmt.Errorf("%w: %s is no member of the cell", fault.ErrPermission, from.Server)
 }
 
-// Vouch has raft judge a candidate by its log, whoever it is: one that is no voter by this node's configuration is given the name
-// of one that is. Raft would refuse it. But this node may have missed changes of members, and then the cell would have no leader
-// although a majority is up. The proof that there is one leader, who has everything that was committed, counts the votes by the
-// candidate's configuration and never asks for the voter's (Raft thesis §4.1).
+// Vouch returns the name under which a candidate is presented to raft, so that raft decides on the
+// vote by the candidate's log alone. If the candidate is no voter in this node's configuration, it
+// gets the name of a voter, because raft would refuse it otherwise. This node may have missed
+// changes of members, and then the cell would have no leader although a majority is up. Raft's
+// proof that there is one leader, with all committed entries, counts votes by the candidate's
+// configuration and never uses the voter's (Raft thesis §4.1).
 func (r *Registrar) Vouch(candidate raft.ServerID) raft.ServerID {
 	var voter raft.ServerID
 	for _, s := range r.cell.Configuration().Servers {
@@ -56,24 +60,31 @@ func (r *Registrar) Vouch(candidate raft.ServerID) raft.ServerID {
 	return cmp.Or(voter, candidate)
 }
 
-// Mistaken is told that another cell calls a former disk of this node as its member. If this one asked nobody when it founded, and is
-// still alone, then it began an empty cell beside the one it belongs to, and stops before anybody trusts it. One that was restored
-// or recovered goes on: that is how a new cell begins beside an old one.
+// Mistaken is called when another cell dials this node as a member, under the server id of a former
+// disk. If this node founded its cell alone and is still alone, it has started an empty cell beside
+// the one it belongs to. It then stops before a client trusts it. A restored or recovered node
+// continues, because it is meant to start a new cell beside the old one.
 func (r *Registrar) Mistaken(from transport.PeerInfo, cell wire.CellID) {
-	if !r.disk.Identity().Alone || !r.cell.running() || len(r.cell.Configuration().Servers) != 1 {
+	if !r.disk.Identity().Alone || !r.cell.isRunning() || len(r.cell.Configuration().Servers) != 1 {
 		return
 	}
-	r.c.Life.Fail(fmt.Errorf("%w: %s calls this node as a member of cell %x, but its directory was empty, and without Peers and Join it founded a cell of its own; if it belongs to the other one, remove the directory and open it with Join; if not, have %s call RemoveMember(%q)",
-		fault.ErrWrongCell, from.ID, cell, from.ID, r.c.ID))
+	r.config.Life.Fail(fmt.Errorf("%w: %s calls this node as a member of cell %x, but its directory was empty, "+
+		"and without Peers and Join it founded a cell of its own; "+
+		"if it belongs to the other one, remove the directory and open it with Join; "+
+		"if not, have %s call RemoveMember(%q)",
+		fault.ErrWrongCell, from.ID, cell, from.ID, r.config.ID))
 }
 
-// Addresses are where a member may be reached: where Options say, and where the cell recorded it. Addresses may change all at once;
-// identity is the server id, which the handshake checks. So the addresses of Join may be tried for anybody.
+// Addresses returns the addresses at which a member may be reached: those in Options, and those
+// that the cell recorded. All addresses may change at once, because a member is identified by its
+// server id, which the handshake checks. So the addresses of Join may be tried for any member.
 func (r *Registrar) Addresses(id raft.ServerID, recorded raft.ServerAddress) []string {
-	named, _ := leadership.FindServer(raft.Configuration{Servers: r.named()}, id)
-	all := []string{r.c.Peers[transport.NodeID(id)], string(recorded), string(named.Address)}
-	if !r.c.Diskless { // one without a disk never comes back elsewhere; many others would be asked in vain for each that is dead
-		all = append(all, r.around()...)
+	named, _ := leadership.FindServer(raft.Configuration{Servers: r.namedMembers()}, id)
+	all := []string{r.config.Peers[transport.NodeID(id)], string(recorded), string(named.Address)}
+	// A member without a disk never comes back at another address. Trying Join would dial many
+	// nodes in vain for each dead member.
+	if !r.config.Diskless {
+		all = append(all, r.joinAddrs()...)
 	}
 	var list []string
 	for _, addr := range all {
@@ -84,7 +95,7 @@ func (r *Registrar) Addresses(id raft.ServerID, recorded raft.ServerAddress) []s
 	return list
 }
 
-// memberAddrs is where members may be, the leader first.
+// memberAddrs returns all addresses at which other members may be, the leader's first.
 func (r *Registrar) memberAddrs() []string {
 	var list []string
 	add := func(addrs ...string) {
@@ -94,41 +105,43 @@ func (r *Registrar) memberAddrs() []string {
 			}
 		}
 	}
-	servers := slices.Concat(r.cell.Configuration().Servers, r.named())
+	servers := slices.Concat(r.cell.Configuration().Servers, r.namedMembers())
 	leader := r.cell.leader()
 	for _, first := range []bool{true, false} {
 		for _, s := range servers {
-			if (s.ID == leader) == first && s.ID != r.server() {
+			if (s.ID == leader) == first && s.ID != r.serverID() {
 				add(r.Addresses(s.ID, s.Address)...)
 			}
 		}
 	}
-	for _, id := range slices.Sorted(maps.Keys(r.c.Peers)) {
-		if id != r.c.ID {
-			add(r.c.Peers[id])
+	for _, id := range slices.Sorted(maps.Keys(r.config.Peers)) {
+		if id != r.config.ID {
+			add(r.config.Peers[id])
 		}
 	}
-	add(r.around()...)
+	add(r.joinAddrs()...)
 	return list
 }
 
-// ownAddr is where this node says it is. "" = nowhere, or it cannot tell.
-func (r *Registrar) ownAddr() string {
+// advertisedAddr returns the address that this node announces to others. It is "" if the node does
+// not listen, or does not know its address.
+func (r *Registrar) advertisedAddr() string {
 	addr := r.net.Addr()
-	if r.c.Listen == "" {
+	if r.config.Listen == "" {
 		return ""
 	}
-	if r.c.Advertise == "" {
-		// Peers may give the host a better name than Listen does, unless they are of a time when this node was elsewhere.
+	if r.config.Advertise == "" {
+		// Peers may have a better name for the host than Listen. But if the ports differ, the entry
+		// in Peers is from a time when this node was elsewhere.
 		_, port, _ := net.SplitHostPort(addr)
-		if _, p, err := net.SplitHostPort(r.c.Peers[r.c.ID]); err == nil && p == port {
-			return r.c.Peers[r.c.ID]
+		if _, p, err := net.SplitHostPort(r.config.Peers[r.config.ID]); err == nil && p == port {
+			return r.config.Peers[r.config.ID]
 		}
 	}
 	if rule.Everywhere(addr) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return r.mu.own
+		return r.mu.discoveredAddr
 	}
 	return addr
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/chubbygo/chubby/internal/storage"
 )
 
-// CellID is the same on all nodes of a cell and changes with the epoch. Members of two releases must agree on it.
+// CellID returns the id of a cell. It is the same on all nodes of the cell, and changes with the
+// epoch. Members of two releases must compute the same id.
 func CellID(cell string, f storage.Founding) [16]byte {
 	h := sha256.New()
 	writeString := func(s string) {

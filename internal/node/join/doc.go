@@ -1,152 +1,188 @@
-// Package join brings a node into its cell, by founding (bootstrapping) the cell or by joining it, and then looks after its membership.
+// Package join brings a node into its cell, by founding (bootstrapping) the cell or by joining it,
+// and then maintains its membership.
 //
-// A Registrar owns the node's knowledge of this: why it is in no cell yet, which members the cell leader named, and which leader removed
-// it. It decides with the pure functions of rules.go, so that a model can try every order of events (model_test.go). It gets small
-// interfaces for the node's disk, transport and member, and a Config with two functions of the whole node: Start runs raft in a cell, and
-// Leave ends what users have of the node. It tells the transport who may speak raft to this node, and where members are (Authorize, Vouch,
-// Addresses).
+// A Registrar owns the node's knowledge of this: why it is in no cell yet, which members the cell
+// leader named, and which leader removed it. It decides with the pure functions of rules.go, so
+// that a model can try every order of events (model_test.go). It gets small interfaces for the
+// node's disk, transport and member, and a Config with two functions of the whole node: Start runs
+// raft in a cell, and Leave ends the node's sessions and the node. It tells the transport which
+// nodes may send raft messages to this node, and where members are (Authorize, Vouch, Addresses).
 //
-// Safety rests on two rules. First, everything is synced before it counts: a list before others hear of it, a cell before raft starts in
-// it, a removal before the node acts on it. Second, a node joins or leaves only when the cell leader says so.
+// Safety rests on two rules. First, everything is synced before it counts: a list before others
+// hear of it, a cell before raft starts in it, a removal before the node acts on it. Second, a node
+// joins or leaves only when the cell leader says so.
 //
 // # Why there is one cell
 //
-// "Disk" here means a node's ID together with its incarnation, a random ID of the data directory that is synced before others hear of it.
-// The pair is the raft server id. So a node that lost its disk is another server, and cannot vote in the name of the old one, which may
-// have voted.
+// "Disk" here means a node's ID together with its incarnation, a random ID of the data directory
+// that is synced before others hear of it. The pair is the raft server id. So a node that lost its
+// disk is another server, and cannot vote in the name of the old one, which may have voted.
 //
-// Before raft runs, a node asks all addresses in rounds, and decides from one round at a time (Seeker.Judge). A disk passes three stages:
+// Before raft runs, a node asks all addresses in rounds, and decides from one round at a time
+// (Seeker.Judge). A disk passes three stages:
 //
-//  1. It has saved a founding list, and replaces it only by a list with a higher number (the epoch). The node with the smallest ID in Peers
-//     writes the list of the disks that answered, when all of Peers answered and none is in a cell. The others copy the list from that
-//     node.
-//  2. It is bound to the list, and never to another while it is this disk. The founder binds itself when it hears in one round that all
-//     have saved the list. Each other node binds itself when it hears that some node is bound to the list or runs raft with it.
-//  3. Raft runs, when a round that began after the binding finds a majority of the list bound, or finds a node that runs raft with the
-//     list.
+//  1. It has saved a founding list, and replaces it only by a list with a higher number (the
+//     epoch). The node with the smallest ID in Peers writes the list of the disks that answered,
+//     when all of Peers answered and none is in a cell. The others copy the list from that node.
+//  2. It is bound to the list, and never to another while it is this disk. The founder binds itself
+//     when it hears in one round that all have saved the list. Each other node binds itself when it
+//     hears that some node is bound to the list or runs raft with it.
+//  3. Raft runs, when a round that began after the binding finds a majority of the list bound, or
+//     finds a node that runs raft with the list.
 //
-// So a running cell has a majority of its list bound. Two such majorities share a disk, unless most disks of the first list were lost, and
-// no disk is bound twice. Different lists give different cell ids, and no stream connects different cells. That is needed because raft
-// cannot tell the first entries of two cells apart: they have the same index and term.
+// So a running cell has a majority of its list bound. Two such majorities share a disk, unless most
+// disks of the first list were lost, and no disk is bound twice. Different lists give different
+// cell ids, and no stream connects different cells. That is needed because raft cannot tell the
+// first entries of two cells apart: they have the same index and term.
 //
-// One stage would not be enough. If a volume is lost while the others save the list, they are left with a list that lacks the new disk. So
-// a bound disk keeps asking. A disk of its list is gone if it runs in another cell, has saved a later list, or was replaced by another
-// disk. If so many are gone that the rest cannot be a majority, the bound disk draws a new incarnation (Renew) and starts fresh. No node
-// relies on the old incarnation, because raft has not run. Once raft runs, nothing is given up. If most disks are lost after a majority was
-// bound, an operator must act, as after any loss of a majority.
+// One stage would not be enough. If a volume is lost while the others save the list, they are left
+// with a list that lacks the new disk. So a bound disk keeps asking. A disk of its list is gone if
+// it runs in another cell, has saved a later list, or was replaced by another disk. If so many are
+// gone that the rest cannot be a majority, the bound disk draws a new incarnation (Renew) and
+// starts fresh. No node relies on the old incarnation, because raft has not run. Once raft runs,
+// nothing is given up. If most disks are lost after a majority was bound, an operator must act, as
+// after any loss of a majority.
 //
-// A silent node may belong to a cell, so no node founds a cell while one is silent. A cell that only a few addresses report counts as
-// silence: an address may have passed to a node of another cell with the same name, and joining is permanent. A node believes in a reported
-// cell if:
+// A silent node may belong to a cell, so no node founds a cell while one is silent. A cell that
+// only a few addresses report counts as silence: an address may have passed to a node of another
+// cell with the same name, and joining is permanent. A node believes in a reported cell if:
 //
 //   - most addresses report it; or
-//   - the cell's list has this disk, and this disk has saved no list; or a disk of the cell is on the saved list (incarnations never
-//     collide); or
-//   - the cell began with one node (by Recover, Restore, or as a cell of one), which is at its address in Peers, and all others answer; or
-//   - the node has Join and no Peers. Then one address is enough, unless two addresses report different cells.
+//   - the cell's list has this disk, and this disk has saved no list; or a disk of the cell is on
+//     the saved list (incarnations never collide); or
+//   - the cell began with one node (by Recover, Restore, or as a cell of one), which is at its
+//     address in Peers, and all others answer; or
+//   - the node has Join and no Peers. Then one address is enough, unless two addresses report
+//     different cells.
 //
-// internal/test/robust/fresh searches all that can happen to three nodes under these rules, with lost and swapped disks and reused addresses.
-// TestFoundingModel searches a part of it. Founders of older releases do not save a list first; they run raft with it at once. The founder
-// counts them as having saved it, and a node that finds itself on the list of a running node binds itself to that list. With such founders,
-// a volume that is lost meanwhile may need an operator.
+// internal/test/robust/fresh searches all that can happen to three nodes under these rules, with
+// lost and swapped disks and reused addresses. TestFoundingModel searches a part of it. Founders of
+// older releases do not save a list first; they run raft with it at once. The founder counts them
+// as having saved it, and a node that finds itself on the list of a running node binds itself to
+// that list. With such founders, a volume that is lost meanwhile may need an operator.
 //
-// Idempotent steps take the store from "bound" to "raft can start". Opening the directory repeats the missing steps, as long as the log is
-// empty and no vote was cast. (Building a directory aside and renaming it would work too, but needs a second open file, which Windows
-// cannot rename.)
+// Idempotent steps take the store from "bound" to "raft can start". Opening the directory repeats
+// the missing steps, as long as the log is empty and no vote was cast. (Building a directory aside
+// and renaming it would work too, but needs a second open file, which Windows cannot rename.)
 //
-// A node without Peers and Join founds a cell alone. If it was a member and lost both its disk and its configuration, its old cell still
-// calls it, and it stops (Mistaken). It continues if others have joined it, or if it was recovered or restored.
+// A node without Peers and Join founds a cell alone. If it was a member and lost both its disk and
+// its configuration, its old cell still calls it, and it stops (Mistaken). It continues if others
+// have joined it, or if it was recovered or restored.
 //
 // # Why there is one cell without Peers
 //
-// Nodes with Expect know a DNS name for all of them, and no list. They pass the same stages. But the name may give two nodes different
-// addresses, and then majorities of their lists need not overlap. So the rules differ:
+// Nodes with Expect know a DNS name for all of them, and no list. They pass the same stages. But
+// the name may give two nodes different addresses, and then majorities of their lists need not
+// overlap. So the rules differ:
 //
-//   - All nodes of a list are bound before one of them runs raft (Seeker.stand). No process is bound to two lists, so two cells would have
-//     no founder in common. Each cell has at least Expect founders. If Expect is more than half of the running nodes, there are too few for
-//     two cells.
-//   - The list has all nodes that answer, up to seven, and not only the first Expect (gather). So even with a smaller Expect, a founder
-//     cannot found a second cell if the name gives it one process of the other list.
-//   - No cell is founded while a named address is silent (gather): that node may lead a cell behind a partition, or be its last member. An
-//     outdated DNS answer delays the founding for as long as it may be cached.
-//   - If a node hears of another running cell before it runs raft, it gives up its list and joins that cell (late). It takes a new
-//     incarnation, because it may have been counted for the list.
+//   - All nodes of a list are bound before one of them runs raft (Seeker.stepWhenBound). No process
+//     is bound to two lists, so two cells would have no founder in common. Each cell has at least
+//     Expect founders. If Expect is more than half of the running nodes, there are too few for two
+//     cells.
+//   - The list has all nodes that answer, up to seven, and not only the first Expect
+//     (foundWithExpect). So even with a smaller Expect, a founder cannot found a second cell if the
+//     name gives it one process of the other list.
+//   - No cell is founded while a named address is silent (foundWithExpect): that node may lead a
+//     cell behind a partition, or be its last member. An outdated DNS answer delays the founding
+//     for as long as it may be cached.
+//   - If a node hears of another running cell before it runs raft, it gives up its list and joins
+//     that cell (seesOtherRunningCell). It takes a new incarnation, because it may have been
+//     counted for the list.
 //
 // Processes without disks do not come back, so their cell must not fill up with dead voters:
 //
-//   - The cell leader takes the votes of silent voters, and keeps new processes from a majority until they have passed a trial (trial.go).
-//     Package leadership has these rules, under "Votes without disks".
-//   - A node is ready only when it has its vote. If the cell has all the voters that it may have, the node is ready after its trial. A
-//     rolling update stops an old replica when a new one is ready, so it never stops more voters than the cell tolerates.
+//   - The cell leader takes the votes of silent voters, and keeps new processes from a majority
+//     until they have passed a trial (trial.go). Package leadership has these rules, under "Votes
+//     without disks".
+//   - A node is ready only when it has its vote. If the cell has all the voters that it may have,
+//     the node is ready after its trial. A rolling update stops an old replica when a new one is
+//     ready, so it never stops more voters than the cell tolerates.
 //
 // Such a cell can also end:
 //
-//   - A member that has had no leader for AutoReplace, and for a lease, stops if half of the voters or more are dead (majorityGone). It
-//     judges this only while the name still gives its own address. A voter is dead if another process has its ID, or if all recently named
-//     addresses answer and none is that voter. A long time without a majority proves nothing: the silent members may run the cell behind a
-//     partition, and this node would found a second cell.
-//   - If two cells have the same name, the one with the smaller epoch stops (laterCell). Two cells arise if a running node was not named,
-//     and each has a leader until they meet. Resources prefer the greater epoch, so that cell stays. A cell's epoch comes from the latest
-//     clock among its founders (latest), so that the later cell has the greater epoch.
+//   - A member that has had no leader for AutoReplace, and for a lease, stops if half of the voters
+//     or more are dead (isMajorityGone). It checks this only while the name still gives its own
+//     address. A voter is dead if another process has its ID, or if all recently named addresses
+//     answer and none is that voter. A long time without a majority proves nothing: the silent
+//     members may run the cell behind a partition, and this node would found a second cell.
+//   - If two cells have the same name, the one with the smaller epoch stops (findLaterCell). Two
+//     cells arise if a running node was not named, and each has a leader until they meet. Resources
+//     prefer the greater epoch, so that cell stays. A cell's epoch comes from the latest clock
+//     among its founders (epochFromClocks), so that the later cell has the greater epoch.
 //
-// All this assumes that the name gives every running replica. internal/test/robust/fresh searches the founding (TestExpect), also with names
-// that give only some. It finds two cells if a bound majority is enough to run raft. Each rule has a mutation test in internal/test/mutants.
+// All this assumes that the name gives every running replica. internal/test/robust/fresh searches
+// the founding (TestExpect), also with names that give only some. It finds two cells if a bound
+// majority is enough to run raft. Each rule has a mutation test in internal/test/mutants.
 //
 // # A wiped disk
 //
-// Let A, B and C be a cell. A leads, A and B acknowledge a write, and C is cut off. Then A crashes and B's disk is wiped. If B were still
-// the same server, B and C would elect one of them, and neither has the write. With the incarnation in the server id, the new B is no
-// member. So C cannot be elected, the cell waits for A, and the write survives (TestWipedDiskLosesNothing). A vote that B cast and forgot
-// is safe likewise.
+// Let A, B and C be a cell. A leads, A and B acknowledge a write, and C is cut off. Then A crashes
+// and B's disk is wiped. If B were still the same server, B and C would elect one of them, and
+// neither has the write. With the incarnation in the server id, the new B is no member. So C cannot
+// be elected, the cell waits for A, and the write survives (TestWipedDiskLosesNothing). A vote that
+// B cast and forgot is safe likewise.
 //
 // # Joining
 //
-// A node that is in no cell can open only found streams (wire.Found). If streams are secured, it proves its ID on them. When it learns of a
-// cell that was not founded with its list, it asks the nodes that reported the cell to add it. They forward the request to the cell leader,
-// once. If a member has the same ID and another disk, the leader decides whether the node may replace it (see package leadership). Until
-// then the node asks again, and tells its users the leader's answer.
+// A node that is in no cell can open only found streams (wire.Found). If streams are secured, it
+// proves its ID on them. When it learns of a cell that was not founded with its list, it asks the
+// nodes that reported the cell to add it. They forward the request to the cell leader, once. If a
+// member has the same ID and another disk, the leader decides whether the node may replace it (see
+// package leadership). Until then the node asks again, and tells its users the leader's answer.
 //
-// The leader dials the address in the request and asks who is there. The answer proves that others can reach the node, and that the node is
-// this incarnation and fresh. It also proves that the certificate is not a client's, because the chain is verified as a server's. Then the
-// leader adds the node as a nonvoter (learner). When that is applied, the node is told the cell's id, epoch and members. It syncs them, and
-// only then starts raft, with an empty log.
+// The leader dials the address in the request and asks which node listens there. The answer proves
+// that others can reach the node, and that the node is this incarnation and fresh. It also proves
+// that the certificate is not a client's, because the chain is verified as a server's. Then the
+// leader adds the node as a nonvoter (learner). When that is applied, the node is told the cell's
+// id, epoch and members. It syncs them, and only then starts raft, with an empty log.
 //
-// Until the log arrives, the node's configuration is empty and cannot say who may speak raft to it. So while it has no contact with a
-// leader, it listens to every node that proves its ID (Authorize; see the last section). A node whose log is so old that it knows no
-// current member does the same. It asks about its membership when no leader speaks to it, or when an unknown node does.
+// Until the log arrives, the node's configuration is empty and cannot say which nodes may send it
+// raft messages. So while it has no contact with a leader, it listens to every node that proves its
+// ID (Authorize; see the last section). A node whose log is so old that it knows no current member
+// does the same. It asks about its membership when no leader speaks to it, or when an unknown node
+// does.
 //
 // # Being removed
 //
-// raft tells a removed node nothing. So a node checks every heartbeat whether its configuration lacks it or no leader speaks to it, and
-// only then asks the leader. Its own log proves nothing: a joining node's log begins before its membership, and a removal at the end of the
-// log may be lost with the leader that proposed it. Package leadership argues that the leader's answer is true. The node first syncs that
-// it was removed. Then it ends its sessions through the leader that answered, because its raft knows no leader any more, and stops.
+// raft tells a removed node nothing. So a node checks every heartbeat whether its configuration
+// lacks it or no leader speaks to it, and only then asks the leader. Its own log proves nothing: a
+// joining node's log begins before its membership, and a removal at the end of the log may be lost
+// with the leader that proposed it. Package leadership argues that the leader's answer is true. The
+// node first syncs that it was removed. Then it ends its sessions through the leader that answered,
+// because its raft knows no leader any more, and stops.
 //
 // # Addresses
 //
-// The configuration records a member's address, but a member is identified by the id that it proves. Dialling tries the address in Peers,
-// the recorded address, the addresses that the leader named, and all of Join. A node that is not the intended one refuses. So all members
-// may move at once, if Peers or Join has the new addresses. Host names are stored as names and resolved at each dial.
+// The configuration records a member's address, but a member is identified by the id that it
+// proves. Dialling tries the address in Peers, the recorded address, the addresses that the leader
+// named, and all of Join. A node that is not the intended one refuses. So all members may move at
+// once, if Peers or Join has the new addresses. Host names are stored as names and resolved at each
+// dial.
 //
-// If a node's recorded address is wrong, the node asks the leader to record the new one, and the leader dials it there first. If the new
-// address is recorded for another member, that member has moved too. It gets an address that nobody can dial, until it reports its own.
-// Otherwise two nodes that swapped addresses would wait for each other for ever.
+// If a node's recorded address is wrong, the node asks the leader to record the new one, and the
+// leader dials it there first. If the new address is recorded for another member, that member has
+// moved too. It gets an address that nobody can dial, until it reports its own. Otherwise two nodes
+// that swapped addresses would wait for each other for ever.
 //
 // # Two processes with one directory
 //
-// The incarnation tells disks apart, but not copies of one disk. If a process has no leader, or is not at its recorded address, it asks
-// another member to check whether a second process runs there (duplicate.go).
+// The incarnation tells disks apart, but not copies of one disk. If a process has no leader, or is
+// not at its recorded address, it asks another member to check whether a second process runs there
+// (duplicate.go).
 //
 // # A vote for an unknown candidate
 //
-// raft refuses its vote to a candidate that is no voter in its own configuration. Let A, B and C be a cell, and let D replace A while C is
-// down. Then C comes back, and B fails. C and D are a majority of B, C and D, and D has the whole log, but C does not know D. With raft's
-// rule there would be no leader until B is back. Raft's proof does not need this rule: a candidate counts votes by its own configuration,
-// and the voter's log decides whether the candidate is up to date (Raft thesis §4.1). So this node presents an unknown candidate to its
-// raft under the name of a known voter (Vouch). A removed node gains nothing from this. Its log lacks the removal, which a majority has,
-// and voters that hear from a leader refuse it before they look at its log.
+// raft refuses its vote to a candidate that is no voter in its own configuration. Let A, B and C be
+// a cell, and let D replace A while C is down. Then C comes back, and B fails. C and D are a
+// majority of B, C and D, and D has the whole log, but C does not know D. With raft's rule there
+// would be no leader until B is back. Raft's proof does not need this rule: a candidate counts
+// votes by its own configuration, and the voter's log decides whether the candidate is up to date
+// (Raft thesis §4.1). So this node presents an unknown candidate to its raft under the name of a
+// known voter (Vouch). A removed node gains nothing from this. Its log lacks the removal, which a
+// majority has, and voters that hear from a leader refuse it before they look at its log.
 //
-// For the same reason, a node that hears from no leader accepts the control stream of an unknown node, and all streams of the node that
-// became leader (Authorize). Such a node has named the cell's id and proved its ID, under TLS with a certificate that is valid for servers.
-// With that certificate it could also have joined.
+// For the same reason, a node that hears from no leader accepts the control stream of an unknown
+// node, and all streams of the node that became leader (Authorize). Such a node has named the
+// cell's id and proved its ID, under TLS with a certificate that is valid for servers. With that
+// certificate it could also have joined.
 package join

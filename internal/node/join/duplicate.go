@@ -18,67 +18,73 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Two processes with copies of one directory are one member to the others: they vote and acknowledge in each other's name. So each
-// process has a number of its own, its life. One that no leader speaks to, or that is not where the cell has it, tells another member
-// its life before it asks for anything else. That one looks who is at the member's address. If somebody answers there with the same
-// disk and another life, then both run now, since the question came before the answer, and who asked is the later one: it stops.
+// Two processes with copies of one directory look like one member to the others: they vote and
+// acknowledge in each other's name. So each process has a random token (FoundAnswer.Life). If a
+// process hears from no leader, or is not at its recorded address, it first sends its token to
+// another member. That member dials the recorded address. If a process answers there with the same
+// disk and another token, both processes are running now, because the question came before the
+// answer. The process that asked is the later one, and stops.
 //
-// A member that was started again, here or elsewhere, finds nobody: the process before it has ended, or it could not have opened
-// the directory. A process that was copied together with its memory has the same life, and is not noticed.
+// After a normal restart, at the same address or another, no such process answers: the previous
+// process has ended, or the new one could not have opened the directory. A process that was copied
+// together with its memory has the same token, and is not detected.
 
-// lifeQuestion begins a found question that tells a life. Older releases take it for text of which they make nothing.
-const lifeQuestion = "life "
+// processTokenPrefix begins a KindFound call that carries the caller's process token. Older
+// releases ignore such a call's text.
+const processTokenPrefix = "life "
 
 const (
-	twinEvery = IntervalMax     // between two looks that found nobody
-	twinTold  = 5 * time.Minute // for so long Twin tells of one that was refused
+	duplicateCheckInterval = IntervalMax     // the pause after a check that found no duplicate process
+	duplicateReportTime    = 5 * time.Minute // how long Twin reports a refused duplicate process
 )
 
-// refusal is a process that was refused.
-type refusal struct {
+// refusedDuplicate records a second process of a member that this node has refused.
+type refusedDuplicate struct {
 	host string
 	at   time.Time
 }
 
-func newLife() string {
+func newProcessToken() string {
 	var b [8]byte
 	rand.Read(b[:])
 	return hex.EncodeToString(b[:])
 }
 
-// onlyOne fails if another process runs as this member, at the address that the cell has for it. While no other member can tell, it
-// does not.
-func (r *Registrar) onlyOne() error {
-	if time.Since(r.looked) < twinEvery {
+// checkNoDuplicate returns an error if another process runs as this member at the member's recorded
+// address. It returns nil if no other member can check that.
+func (r *Registrar) checkNoDuplicate() error {
+	if time.Since(r.lastDuplicateCheck) < duplicateCheckInterval {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(r.c.Life.Life(), 4*r.c.HeartbeatTimeout)
+	ctx, cancel := context.WithTimeout(r.config.Life.Life(), 4*r.config.HeartbeatTimeout)
 	defer cancel()
 	addrs := r.memberAddrs()
 	answers := make(chan leadership.FoundAnswer, len(addrs))
 	asked := 0
 	for _, addr := range addrs {
-		if r.c.Life.TryGo(func() { answers <- r.tellLife(ctx, addr) }) {
+		if r.config.Life.TryGo(func() { answers <- r.sendProcessToken(ctx, addr) }) {
 			asked++
 		}
 	}
 	for range asked {
 		a := <-answers
-		if a.Life == "" || a.Server == r.server() {
+		if a.Life == "" || a.Server == r.serverID() {
 			continue // no answer, an older release, or this node itself
 		}
 		if a.Twin == "" {
-			r.looked = time.Now()
+			r.lastDuplicateCheck = time.Now()
 			return nil
 		}
-		return fmt.Errorf("%w: another process runs with a copy of this directory, and is member %s of the cell, at %s; if this node is to be another one, remove its directory and give it an ID of its own; if it is to take that one's place, stop that one first",
-			fault.ErrInUse, r.c.ID, a.Twin)
+		return fmt.Errorf("%w: another process runs with a copy of this directory, and is member %s "+
+			"of the cell, at %s; if this node is to be another one, remove its directory "+
+			"and give it an ID of its own; if it is to take that one's place, stop that one first",
+			fault.ErrInUse, r.config.ID, a.Twin)
 	}
 	return nil
 }
 
-func (r *Registrar) tellLife(ctx context.Context, addr string) leadership.FoundAnswer {
-	_, b, err := r.net.CallAddr(ctx, addr, wire.KindFound, []byte(lifeQuestion+r.life))
+func (r *Registrar) sendProcessToken(ctx context.Context, addr string) leadership.FoundAnswer {
+	_, b, err := r.net.CallAddr(ctx, addr, wire.KindFound, []byte(processTokenPrefix+r.processToken))
 	if err != nil {
 		return leadership.FoundAnswer{}
 	}
@@ -89,17 +95,18 @@ func (r *Registrar) tellLife(ctx context.Context, addr string) leadership.FoundA
 	return a
 }
 
-// twinOf gives the address at which another process than the one that asks runs as the same member, "" if none does.
-func (r *Registrar) twinOf(ctx context.Context, from transport.PeerInfo, question []byte) string {
-	life, ok := strings.CutPrefix(string(question), lifeQuestion)
-	if !ok || !r.cell.running() || from.Server == r.server() {
+// findDuplicate checks whether a process other than the caller runs as the same member. It returns
+// the address of that process, or "" if there is none.
+func (r *Registrar) findDuplicate(ctx context.Context, from transport.PeerInfo, question []byte) string {
+	token, ok := strings.CutPrefix(string(question), processTokenPrefix)
+	if !ok || !r.cell.isRunning() || from.Server == r.serverID() {
 		return ""
 	}
 	m, ok := leadership.FindServer(r.cell.Configuration(), from.Server)
 	if !ok {
 		return ""
 	}
-	short, cancel := context.WithTimeout(ctx, 2*r.c.HeartbeatTimeout)
+	short, cancel := context.WithTimeout(ctx, 2*r.config.HeartbeatTimeout)
 	defer cancel()
 	addr := string(m.Address)
 	_, b, err := r.net.CallAddr(short, addr, wire.KindFound, nil)
@@ -107,37 +114,39 @@ func (r *Registrar) twinOf(ctx context.Context, from transport.PeerInfo, questio
 		return ""
 	}
 	a, err := leadership.ParseFoundAnswer(b)
-	if err != nil || a.Server != from.Server || a.Life == "" || a.Life == life || ctx.Err() != nil {
-		return "" // who asked may have ended meanwhile, and been started again
+	if err != nil || a.Server != from.Server || a.Life == "" || a.Life == token || ctx.Err() != nil {
+		return "" // If ctx has ended, the caller may have been restarted meanwhile.
 	}
 	host, _, err := net.SplitHostPort(from.Addr)
 	if err != nil {
 		host = from.Addr
 	}
-	r.refuse(m.ID, addr, cmp.Or(host, "an unknown address"))
+	r.recordDuplicate(m.ID, addr, cmp.Or(host, "an unknown address"))
 	return addr
 }
 
-// refuse notes that a second process of a member is refused.
-func (r *Registrar) refuse(id raft.ServerID, addr, host string) {
+// recordDuplicate records and logs that a second process of a member was refused.
+func (r *Registrar) recordDuplicate(id raft.ServerID, addr, host string) {
 	r.mu.Lock()
-	before := r.mu.refused[id]
-	if r.mu.refused == nil {
-		r.mu.refused = make(map[raft.ServerID]refusal)
+	before := r.mu.duplicates[id]
+	if r.mu.duplicates == nil {
+		r.mu.duplicates = make(map[raft.ServerID]refusedDuplicate)
 	}
-	r.mu.refused[id] = refusal{host, time.Now()}
+	r.mu.duplicates[id] = refusedDuplicate{host, time.Now()}
 	r.mu.Unlock()
-	if before.host != host || time.Since(before.at) > twinTold {
-		r.c.Logger.Warn("member runs twice", "member", transport.NodeID(id), "addr", addr, "refused", host,
-			"cause", "two processes have copies of one directory", "cure", "on "+host+", remove the directory and give the node an ID of its own")
+	if before.host != host || time.Since(before.at) > duplicateReportTime {
+		r.config.Logger.Warn("member runs twice", "member", transport.NodeID(id), "addr", addr, "refused", host,
+			"cause", "two processes have copies of one directory",
+			"cure", "on "+host+", remove the directory and give the node an ID of its own")
 	}
 }
 
-// Twin gives the host of a second process that ran with a copy of a member's directory, and was refused here lately; "" if none was.
+// Twin returns the host of a second process that ran with a copy of the member's directory, if this
+// node refused one recently. Otherwise it returns "".
 func (r *Registrar) Twin(id raft.ServerID) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if t, ok := r.mu.refused[id]; ok && time.Since(t.at) < twinTold {
+	if t, ok := r.mu.duplicates[id]; ok && time.Since(t.at) < duplicateReportTime {
 		return t.host
 	}
 	return ""

@@ -25,54 +25,69 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// seeker is how the node stands before raft runs.
-func (r *Registrar) seeker() Seeker {
+// newSeeker returns the options and the saved founding list of this node, as input for the rules of
+// founding and joining.
+func (r *Registrar) newSeeker() Seeker {
 	list, bound := r.disk.SavedList()
-	return Seeker{Cell: r.c.Cell, ID: r.c.ID, Server: r.server(), Peers: r.c.Peers, Join: r.around(), JoinOnly: r.c.JoinOnly, Expect: r.c.Expect, List: list, Bound: bound}
-}
-
-// around gives the addresses of Join. With Expect they are all that its names stand for, as far as the node knows.
-func (r *Registrar) around() []string {
-	if r.c.Expect == 0 {
-		return r.c.Join
+	return Seeker{
+		Cell:     r.config.Cell,
+		ID:       r.config.ID,
+		Server:   r.serverID(),
+		Peers:    r.config.Peers,
+		Join:     r.joinAddrs(),
+		JoinOnly: r.config.JoinOnly,
+		Expect:   r.config.Expect,
+		List:     list,
+		Bound:    bound,
 	}
-	return r.resolver.known()
 }
 
-// roundsMost is how many rounds a node with Expect begins within a second at most. To found a cell takes ten. But nodes that are told of
-// different others may write lists against each other, as fast as the network is.
-const roundsMost = 20
+// joinAddrs returns the addresses of Join. With Expect, it returns all addresses that the names in
+// Join currently resolve to.
+func (r *Registrar) joinAddrs() []string {
+	if r.config.Expect == 0 {
+		return r.config.Join
+	}
+	return r.resolver.currentAddrs()
+}
 
-// seek asks all addresses in rounds and does what follows from each, until the node is in a cell. What it has written down makes it
-// ask again at once, and the others are told that something has changed; else it pauses.
-func (r *Registrar) seek() {
+// maxRoundsPerSecond limits how often a node with Expect polls the others. Founding a cell takes
+// ten rounds. But if DNS gives the nodes different addresses, they may overwrite each other's
+// founding lists as fast as the network allows.
+const maxRoundsPerSecond = 20
+
+// findCell polls all addresses in rounds and takes the step that follows from each round, until the
+// node is in a cell. After a step that wrote to the disk it polls again at once, which also tells
+// the others of the change. After other steps it pauses.
+func (r *Registrar) findCell() {
 	defer close(r.decided)
-	life := r.c.Life.Life()
-	pause := pace.Pause{Min: r.c.StartInterval / 4, Max: IntervalMax}
-	var waits notice.State
+	life := r.config.Life.Life()
+	pause := pace.Pause{Min: r.config.StartInterval / 4, Max: IntervalMax}
+	var waitLog notice.State
 	began := time.Now()
-	var rounds [roundsMost]time.Time // when the last ones began
+	var rounds [maxRoundsPerSecond]time.Time // the start times of the most recent rounds
 	for i := 0; ; i = (i + 1) % len(rounds) {
-		if r.c.Expect > 0 {
-			if r.c.Life.Pause(life, time.Second-time.Since(rounds[i])) != nil {
+		if r.config.Expect > 0 {
+			if r.config.Life.Pause(life, time.Second-time.Since(rounds[i])) != nil {
 				return
 			}
 			rounds[i] = time.Now()
-			r.resolver.look(r.answerTime())
+			r.resolver.refresh(r.answerTimeout())
 		}
-		s := r.seeker()
-		round := r.hear(s)
-		step := s.Judge(round, r.c.Epoch())
+		s := r.newSeeker()
+		round := r.pollAddrs(s)
+		step := s.Judge(round, r.config.Epoch())
 		if life.Err() != nil {
 			return
 		}
-		enter, err := r.take(step)
+		enter, err := r.executeStep(step)
 		switch {
 		case enter != nil:
 			r.setObstacle(nil)
-			// Once that begins there is no other cell for this node, so its error ends the node.
+			// After enter has begun, this node cannot choose another cell, so an error stops the
+			// node.
 			if err := enter(); err != nil {
-				r.c.Life.Fail(err)
+				r.config.Life.Fail(err)
 			}
 			return
 		case err == nil:
@@ -81,32 +96,34 @@ func (r *Registrar) seek() {
 		case life.Err() != nil:
 			return
 		}
-		if silent := r.silentAddresses(s.Join, round); silent != nil && s.gathers() {
+		if silent := r.silentAddrsError(s.Join, round); silent != nil && s.foundsByExpect() {
 			err = fmt.Errorf("%w; %w", silent, err)
 		}
-		if at := r.c.misplaced(); at != "" {
+		if at := r.config.describePortMismatch(); at != "" {
 			err = fmt.Errorf("%s; %w", at, err)
 		}
 		old := r.setObstacle(err)
 		switch since := time.Since(began); {
-		case !waits.Lasts(time.Now(), since) && old != nil && wordsOf(old) == wordsOf(err): // the log has it
+		case !waitLog.Lasts(time.Now(), since) && old != nil && textWithoutDigits(old) == textWithoutDigits(err):
+			// The log has this cause already.
 		case since < time.Minute:
-			r.c.Logger.Info("in no cell yet", "cause", err.Error())
+			r.config.Logger.Info("in no cell yet", "cause", err.Error())
 		default:
-			r.c.Logger.Warn("in no cell yet", "since", since.Round(time.Second), "cause", err.Error())
+			r.config.Logger.Warn("in no cell yet", "since", since.Round(time.Second), "cause", err.Error())
 		}
 		t := time.NewTimer(pause.Next())
 		select {
 		case <-t.C:
-		case <-r.news:
+		case <-r.founderChanged:
 		case <-life.Done():
 		}
 		t.Stop()
 	}
 }
 
-// wordsOf is what an error says but for its numbers: times go on.
-func wordsOf(err error) string {
+// textWithoutDigits returns an error's text without its digits, so that errors that differ only in
+// a duration compare as equal.
+func textWithoutDigits(err error) string {
 	return strings.Map(func(c rune) rune {
 		if '0' <= c && c <= '9' {
 			return -1
@@ -115,44 +132,56 @@ func wordsOf(err error) string {
 	}, err.Error())
 }
 
-// take does one step. It gives what brings the node into a cell, if that comes next, or why the node waits. With neither something
-// has changed, and the next round is due.
-func (r *Registrar) take(step Step) (enter func() error, err error) {
-	r.setAsks(step.Do == Ask)
+// executeStep carries out one step of founding or joining. If the node can enter a cell now, it
+// returns the function that does so. If the node must wait, it returns the reason. If both results
+// are nil, the node's state has changed, and the next round is due at once.
+func (r *Registrar) executeStep(step Step) (enter func() error, err error) {
+	r.setAsksToJoin(step.Do == Ask)
 	switch step.Do {
 	case Save:
 		return nil, r.disk.SaveList(step.List, false)
 	case Bind:
 		return nil, r.disk.SaveList(step.List, true)
 	case Run:
-		return func() error { return r.adopt(step.List) }, nil
+		return func() error { return r.foundCell(step.List) }, nil
 	case Renew:
-		r.c.Logger.Warn("the founding of the cell begins anew: disks that took part in it are gone, and this one takes another name")
+		r.config.Logger.Warn("the founding of the cell begins anew: disks that took part in it are gone, " +
+			"and this one takes another name")
 		if err := r.disk.Renew(); err != nil {
 			return nil, err
 		}
-		if r.c.Renamed != nil {
-			r.c.Renamed(r.server())
+		if r.config.Renamed != nil {
+			r.config.Renamed(r.serverID())
 		}
 		return nil, nil
 	case Ask:
-		return r.join(step)
+		return r.requestJoin(step)
 	}
 	return nil, step.Why
 }
 
-// setAsks notes whether the node wants to be taken in.
-func (r *Registrar) setAsks(yes bool) {
+// setAsksToJoin records whether the node is asking a cell to add it.
+func (r *Registrar) setAsksToJoin(yes bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.asks = yes
+	r.mu.asksToJoin = yes
 }
 
-// answer tells who this node is, which list it has saved or runs by, and in which cell it is, if any. All of that is synced.
-func (r *Registrar) answer(ctx context.Context, from transport.PeerInfo, standing []byte) ([]byte, error) {
-	r.hint(from.ID, standing)
-	a := leadership.FoundAnswer{Cell: r.c.Cell, ID: r.c.ID, Peers: slices.Sorted(maps.Keys(r.c.Peers)), Confirms: true, JoinOnly: r.c.JoinOnly, Expect: r.c.Expect, Diskless: r.c.Diskless, Clock: r.c.Epoch()}
-	a.Server, a.Life, a.Twin = r.server(), r.life, r.twinOf(ctx, from, standing)
+// serveFoundCall answers a KindFound call. The answer has this node's identity, its founding list,
+// and its cell if it has one. All of these are already synced to disk.
+func (r *Registrar) serveFoundCall(ctx context.Context, from transport.PeerInfo, question []byte) ([]byte, error) {
+	r.noteFounderState(from.ID, question)
+	a := leadership.FoundAnswer{
+		Cell:     r.config.Cell,
+		ID:       r.config.ID,
+		Peers:    slices.Sorted(maps.Keys(r.config.Peers)),
+		Confirms: true,
+		JoinOnly: r.config.JoinOnly,
+		Expect:   r.config.Expect,
+		Diskless: r.config.Diskless,
+		Clock:    r.config.Epoch(),
+	}
+	a.Server, a.Life, a.Twin = r.serverID(), r.processToken, r.findDuplicate(ctx, from, question)
 	if f, ok := r.disk.Founding(); ok {
 		a.Founded = &f
 	} else if f, bound := r.disk.SavedList(); bound {
@@ -163,84 +192,89 @@ func (r *Registrar) answer(ctx context.Context, from transport.PeerInfo, standin
 	if id := r.net.CellID(); id != (wire.CellID{}) {
 		a.CellID = hex.EncodeToString(id[:])
 	}
-	if r.cell.running() {
-		a.Epoch, a.Led = r.disk.Identity().Epoch, r.inContact()
-		a.Trial, a.Voted = r.Trial(), r.voted.Load() && !r.votes()
+	if r.cell.isRunning() {
+		a.Epoch, a.Led = r.disk.Identity().Epoch, r.hasLeaderContact()
+		a.Trial, a.Voted = r.Trial(), r.wasVoter.Load() && !r.isVoter()
 		for _, s := range r.cell.Configuration().Servers {
 			if transport.NodeID(s.ID) == from.ID {
 				a.Asker = s.ID
 			}
 		}
 	}
-	a.Joins = a.Founded == nil && r.disk.Identity().Epoch == 0 && r.joins()
+	a.Joins = a.Founded == nil && r.disk.Identity().Epoch == 0 && r.wantsToJoin()
 	return json.Marshal(a)
 }
 
-// joins reports whether a node in no cell is one to take in.
-func (r *Registrar) joins() bool {
+// wantsToJoin reports whether this node, while it is in no cell, waits to be added to one.
+func (r *Registrar) wantsToJoin() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.mu.asks || r.c.JoinOnly || r.c.Peers[r.c.ID] == ""
+	return r.mu.asksToJoin || r.config.JoinOnly || r.config.Peers[r.config.ID] == ""
 }
 
 const (
-	hintMax  = 512 // bounds what is kept of a question
-	hintsMax = 64  // bounds of how many nodes; others are heard a little later
+	maxFounderStateBytes = 512 // the longest state of another founder that is remembered
+	maxTrackedFounders   = 64  // the changes of further founders are noticed one pause later
 )
 
-// hint looks whether a possible founder who asks stands otherwise than when he asked last. Then he is asked at once, and founding takes
-// milliseconds and not some pauses.
-func (r *Registrar) hint(id string, standing []byte) {
-	if r.c.Peers[id] == "" && r.c.Expect == 0 || id == r.c.ID || len(standing) == 0 || len(standing) > hintMax {
+// noteFounderState remembers the state that a possible founder sent with its call. If the state has
+// changed, it wakes findCell, so that founding takes milliseconds instead of several pauses.
+func (r *Registrar) noteFounderState(id string, state []byte) {
+	mayFound := r.config.Peers[id] != "" || r.config.Expect != 0
+	if !mayFound || id == r.config.ID || len(state) == 0 || len(state) > maxFounderStateBytes {
 		return
 	}
 	r.mu.Lock()
-	old, known := r.mu.heard[id]
-	if !known && len(r.mu.heard) >= hintsMax {
+	old, known := r.mu.founderStates[id]
+	if !known && len(r.mu.founderStates) >= maxTrackedFounders {
 		r.mu.Unlock()
 		return
 	}
-	if r.mu.heard == nil {
-		r.mu.heard = make(map[string]string)
+	if r.mu.founderStates == nil {
+		r.mu.founderStates = make(map[string]string)
 	}
-	r.mu.heard[id] = string(standing)
+	r.mu.founderStates[id] = string(state)
 	r.mu.Unlock()
-	if old != string(standing) {
-		life.Wake(r.news)
+	if old != string(state) {
+		life.Wake(r.founderChanged)
 	}
 }
 
-// answerTime is for how long a round waits for an answer.
-func (r *Registrar) answerTime() time.Duration { return max(time.Second, 2*r.c.HeartbeatTimeout) }
+// answerTimeout is how long a round waits for the answer from one address.
+func (r *Registrar) answerTimeout() time.Duration {
+	return max(time.Second, 2*r.config.HeartbeatTimeout)
+}
 
-// hear asks at all addresses who is there and how he stands. The question tells how this node stands.
-func (r *Registrar) hear(s Seeker) map[string]Heard {
+// pollAddrs runs one round: it asks the nodes at all addresses for their identity and state, and
+// returns the results by address. The question carries this node's own state.
+func (r *Registrar) pollAddrs(s Seeker) map[string]Heard {
 	type reply struct {
-		addr, near string
+		addr, localAddr string
 		Heard
 	}
 	addrs := s.Addrs()
-	standing := fmt.Appendf(nil, "%s %d %v", s.Server, s.List.Epoch, s.Bound)
+	ownState := fmt.Appendf(nil, "%s %d %v", s.Server, s.List.Epoch, s.Bound)
 	replies := make(chan reply, len(addrs))
 	asked := 0
 	all := make(map[string]Heard, len(addrs))
 	var own []string // addresses that lead to this node
 	self := Heard{FoundAnswer: leadership.FoundAnswer{Cell: s.Cell, ID: s.ID, Server: s.Server}}
 	for _, addr := range addrs {
-		if addr == r.behindNAT {
-			all[addr], own = self, append(own, addr)
+		if addr == r.unreachableOwnAddr {
+			all[addr] = self
+			own = append(own, addr)
 			continue
 		}
-		if !r.c.Life.TryGo(func() {
-			near, h := r.hearOne(addr, standing)
-			replies <- reply{addr, near, h}
+		if !r.config.Life.TryGo(func() {
+			localAddr, h := r.pollAddr(addr, ownState)
+			replies <- reply{addr, localAddr, h}
 		}) {
 			all[addr] = Heard{Err: fault.ErrClosed}
 			continue
 		}
 		asked++
 	}
-	near := "" // where it is, as the end of a stream to another one
+	localAddr := "" // the local end of a connection to another node
 	for range asked {
 		a := <-replies
 		all[a.addr] = a.Heard
@@ -249,73 +283,82 @@ func (r *Registrar) hear(s Seeker) map[string]Heard {
 		case a.Server == s.Server:
 			own = append(own, a.addr)
 		default:
-			near = a.near
+			localAddr = a.localAddr
 		}
 	}
-	if r.c.Expect == 0 {
+	if r.config.Expect == 0 {
 		return all
 	}
 	if len(own) == 0 {
-		if addr := r.unreachableSelf(all); addr != "" {
-			r.behindNAT, all[addr] = addr, self
+		if addr := r.findUnreachableOwnAddr(all); addr != "" {
+			r.unreachableOwnAddr, all[addr] = addr, self
 		}
 	}
-	r.locate(own, near)
+	r.discoverOwnAddr(own, localAddr)
 	return all
 }
 
-// hearOne asks at one address. near is this node's own end of the stream.
-func (r *Registrar) hearOne(addr string, standing []byte) (near string, h Heard) {
-	ctx, cancel := context.WithTimeout(r.c.Life.Life(), r.answerTime())
+// pollAddr asks the node at one address for its identity and state. localAddr is this node's end of
+// the connection.
+func (r *Registrar) pollAddr(addr string, ownState []byte) (localAddr string, h Heard) {
+	ctx, cancel := context.WithTimeout(r.config.Life.Life(), r.answerTimeout())
 	defer cancel()
-	who, b, err := r.net.CallAddr(ctx, addr, wire.KindFound, standing)
+	peer, b, err := r.net.CallAddr(ctx, addr, wire.KindFound, ownState)
 	if err != nil {
 		return "", Heard{Err: err}
 	}
-	if h.FoundAnswer, h.Err = leadership.ParseFoundAnswer(b); h.Err != nil || r.c.Expect == 0 || cellOf(h.FoundAnswer) != "" {
-		return who.Local, h
+	h.FoundAnswer, h.Err = leadership.ParseFoundAnswer(b)
+	if h.Err != nil || r.config.Expect == 0 || cellIDOf(h.FoundAnswer) != "" {
+		return peer.Local, h
 	}
-	// A name without an answer is dialled all the same, for whoever answers may be in a cell, which others can join. If he is in none, that
-	// says nothing of the rest, and nobody may found a cell beside them.
-	if err := r.resolver.lacks(addr); err != nil {
+	// A name is dialled even if its lookup failed, because the node that answers may be in a cell
+	// that this node can join. But if that node is in no cell, the other nodes behind the name are
+	// still unknown, and no cell may be founded without them.
+	if err := r.resolver.lookupError(addr); err != nil {
 		return "", Heard{Err: err}
 	}
-	return who.Local, h
+	return peer.Local, h
 }
 
-// locate notes where others reach this node, which it may not have been told: at an address of Join that leads to it, and else at the
-// host that it has towards others.
-func (r *Registrar) locate(own []string, near string) {
-	host, _, err := net.SplitHostPort(near)
-	_, port, bad := net.SplitHostPort(r.net.Addr())
+// discoverOwnAddr records the address at which others reach this node, which the options may not
+// say. It prefers one of own, the addresses of Join that lead to this node. Otherwise it combines
+// the host of localAddr with the port on which the node listens.
+func (r *Registrar) discoverOwnAddr(own []string, localAddr string) {
+	host, _, err := net.SplitHostPort(localAddr)
+	_, port, portErr := net.SplitHostPort(r.net.Addr())
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
-	case slices.Contains(own, r.mu.own):
+	case slices.Contains(own, r.mu.discoveredAddr):
 	case len(own) > 0:
-		r.mu.own = slices.Min(own)
-	case r.mu.own == "" && err == nil && bad == nil:
-		r.mu.own = net.JoinHostPort(host, port)
+		r.mu.discoveredAddr = slices.Min(own)
+	case r.mu.discoveredAddr == "" && err == nil && portErr == nil:
+		r.mu.discoveredAddr = net.JoinHostPort(host, port)
 	}
 }
 
-// alone is the founding list of a cell of one.
-func (r *Registrar) alone() storage.Founding {
-	addr := cmp.Or(r.net.Addr(), r.c.ID) // without an address nobody dials it
-	return storage.Founding{Epoch: r.c.Epoch(), Servers: []raft.Server{{Suffrage: raft.Voter, ID: r.server(), Address: raft.ServerAddress(addr)}}, Alone: true}
+// singleNodeFounding returns the founding list of a cell that consists of this node.
+func (r *Registrar) singleNodeFounding() storage.Founding {
+	addr := cmp.Or(r.net.Addr(), r.config.ID) // A node without an address is never dialled.
+	return storage.Founding{
+		Epoch:   r.config.Epoch(),
+		Servers: []raft.Server{{Suffrage: raft.Voter, ID: r.serverID(), Address: raft.ServerAddress(addr)}},
+		Alone:   true,
+	}
 }
 
-// adopt makes the node a founder of its cell, and starts raft.
-func (r *Registrar) adopt(f storage.Founding) error {
+// foundCell records on disk that this node is a founder of the cell with list f, and starts raft.
+func (r *Registrar) foundCell(f storage.Founding) error {
 	if err := r.disk.Found(f); err != nil {
 		return err
 	}
-	return r.start(CellID(r.c.Cell, f), f.Epoch)
+	return r.startRaft(CellID(r.config.Cell, f), f.Epoch)
 }
 
-// join asks to be taken in.
-func (r *Registrar) join(step Step) (enter func() error, err error) {
-	a, err := r.ask(step.Addrs, &wire.MemberCall{Op: wire.MemberAdd})
+// requestJoin asks a cell to add this node. On success it returns the function that records the
+// membership and starts raft.
+func (r *Registrar) requestJoin(step Step) (enter func() error, err error) {
+	a, err := r.askLeaderVia(step.Addrs, &wire.MemberCall{Op: wire.MemberAdd})
 	switch {
 	case err != nil:
 	case a.Cell == wire.CellID{} || a.Epoch == 0 || len(a.Servers) == 0:
@@ -326,13 +369,13 @@ func (r *Registrar) join(step Step) (enter func() error, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("asking to be taken in: %w", err)
 	}
-	j := storage.Joining{Epoch: a.Epoch, CellID: a.Cell, Members: serversOf(a), Wish: !r.c.Nonvoter}
+	j := storage.Joining{Epoch: a.Epoch, CellID: a.Cell, Members: serversOf(a), Wish: !r.config.Nonvoter}
 	return func() error {
 		if err := r.disk.Joined(j); err != nil {
 			return err
 		}
-		r.learn(j.Members)
-		return r.start(j.CellID, j.Epoch)
+		r.setNamedMembers(j.Members)
+		return r.startRaft(j.CellID, j.Epoch)
 	}, nil
 }
 
@@ -347,27 +390,28 @@ func serversOf(a *wire.MemberAnswer) []raft.Server {
 	return list
 }
 
-// ask asks about this node itself, at one address after the other until somebody has brought the question to the cell leader and
-// back.
-func (r *Registrar) ask(addrs []string, q *wire.MemberCall) (*wire.MemberAnswer, error) {
-	r.sign(q)
+// askLeaderVia sends a membership call about this node to the cell leader. It tries the addresses
+// in order, until a member forwards the call and returns the leader's answer.
+func (r *Registrar) askLeaderVia(addrs []string, q *wire.MemberCall) (*wire.MemberAnswer, error) {
+	r.fillSender(q)
 	payload := wire.KindAsk.AppendMemberCall(nil, q)
 	var errs []error
 	for _, addr := range addrs {
 		if addr == q.Addr {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(r.c.Life.Life(), r.cell.CallTimeout())
+		ctx, cancel := context.WithTimeout(r.config.Life.Life(), r.cell.CallTimeout())
 		_, b, err := r.net.CallAddr(ctx, addr, wire.KindAsk, payload)
 		cancel()
 		if err == nil {
 			var a wire.MemberAnswer
-			if a, err = wire.KindAsk.ParseMemberAnswer(b); err == nil {
+			a, err = wire.KindAsk.ParseMemberAnswer(b)
+			if err == nil {
 				return &a, nil
 			}
 		}
-		if r.c.Life.Life().Err() != nil {
-			return nil, r.c.Life.Life().Err()
+		if r.config.Life.Life().Err() != nil {
+			return nil, r.config.Life.Life().Err()
 		}
 		errs = append(errs, fmt.Errorf("%s: %w", addr, err))
 	}
@@ -377,20 +421,26 @@ func (r *Registrar) ask(addrs []string, q *wire.MemberCall) (*wire.MemberAnswer,
 	return nil, errors.Join(errs...)
 }
 
-// misplaced tells that the others look for this node at another port than it listens on. Nobody else can know both.
-func (c *Config) misplaced() string {
+// describePortMismatch returns a message if Peers has another port for this node than Listen, and
+// "" otherwise. Only this node knows both ports, so no other can report the mistake.
+func (c *Config) describePortMismatch() string {
 	_, port, _ := net.SplitHostPort(c.Listen)
-	_, sought, err := net.SplitHostPort(c.Peers[c.ID])
-	if err != nil || port == sought || port == "0" || c.Advertise != "" {
+	_, peersPort, err := net.SplitHostPort(c.Peers[c.ID])
+	if err != nil || port == peersPort || port == "0" || c.Advertise != "" {
 		return ""
 	}
-	return fmt.Sprintf("the others look for this node at %s, as Peers says, and it listens on %s: use one port in both, or set Advertise", c.Peers[c.ID], c.Listen)
+	return fmt.Sprintf("the others look for this node at %s, as Peers says, and it listens on %s: "+
+		"use one port in both, or set Advertise", c.Peers[c.ID], c.Listen)
 }
 
-// sign puts this node into a question about it.
-func (r *Registrar) sign(q *wire.MemberCall) {
-	q.Name, q.ID, q.Server, q.Addr, q.Cell = r.c.Cell, r.c.ID, string(r.server()), r.ownAddr(), r.net.CellID()
+// fillSender writes this node's identity, address and cell into a membership call.
+func (r *Registrar) fillSender(q *wire.MemberCall) {
+	q.Name = r.config.Cell
+	q.ID = r.config.ID
+	q.Server = string(r.serverID())
+	q.Addr = r.advertisedAddr()
+	q.Cell = r.net.CellID()
 	if q.Op == wire.MemberAdd {
-		q.Addr = cmp.Or(q.Addr, r.c.Peers[r.c.ID]) // Listen names no host
+		q.Addr = cmp.Or(q.Addr, r.config.Peers[r.config.ID]) // Peers helps if Listen names no host.
 	}
 }

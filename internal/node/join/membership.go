@@ -14,114 +14,122 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// keep looks after this node's membership until it stops. Every heartbeat it compares what raft knows with what should be, which
-// costs no message while all is well, and asks the cell leader otherwise. Only the leader's word makes a node leave.
-func (r *Registrar) keep() {
-	tick := time.NewTicker(pace.Together(r.c.HeartbeatTimeout))
+// maintainMembership runs until the node stops. Every heartbeat it checks this node's place in
+// raft's configuration, which needs no message. If something is wrong, it asks the cell leader. The
+// node leaves the cell only if the leader says that it was removed.
+func (r *Registrar) maintainMembership() {
+	tick := time.NewTicker(pace.Together(r.config.HeartbeatTimeout))
 	defer tick.Stop()
-	var due time.Time // not earlier
-	pause := pace.Pause{Min: r.c.HeartbeatTimeout, Max: max(IntervalMax, r.c.HeartbeatTimeout)}
-	called := false
+	var notBefore time.Time // the earliest time for the next question to the leader
+	pause := pace.Pause{Min: r.config.HeartbeatTimeout, Max: max(IntervalMax, r.config.HeartbeatTimeout)}
+	unknownPeerCalled := false
 	for {
 		select {
 		case <-tick.C:
-			tick.Reset(pace.Together(r.c.HeartbeatTimeout))
-		case <-r.wake:
-			called = true
-		case <-r.c.Life.Life().Done():
+			tick.Reset(pace.Together(r.config.HeartbeatTimeout))
+		case <-r.unknownPeerCalled:
+			unknownPeerCalled = true
+		case <-r.config.Life.Life().Done():
 			return
 		}
-		s := r.standing(called)
-		if s.votes {
-			r.voted.Store(true)
+		s := r.currentStatus(unknownPeerCalled)
+		if s.isVoter {
+			r.wasVoter.Store(true)
 		}
-		if s.votes && r.disk.Identity().Wish && r.cell.votes(r.server()) { // before that is committed, another leader may take it back
+		// Record the vote only when it is committed. Until then another leader may take it back.
+		if s.isVoter && r.disk.Identity().Wish && r.cell.isCommittedVoter(r.serverID()) {
 			if r.disk.Granted() != nil {
-				return // the node is failing
+				return // The disk has failed, and the node is stopping.
 			}
 		}
-		if s.known() {
-			r.learn(nil) // the log knows better
-			if !s.begs() {
+		if s.isSettled() {
+			r.setNamedMembers(nil) // raft's configuration is up to date, so the leader's list is obsolete.
+			if !s.shouldRequestVote() {
 				pause.Reset()
 				continue
 			}
 		}
-		if time.Now().Before(due) {
+		if time.Now().Before(notBefore) {
 			continue
 		}
-		called = false
-		err := r.inquire(s)
-		if r.c.Life.Life().Err() != nil {
+		unknownPeerCalled = false
+		err := r.settleMembership(s)
+		if r.config.Life.Life().Err() != nil {
 			return
 		}
 		if errors.Is(err, fault.ErrRemoved) {
-			if !r.parts() {
-				r.leave()
+			if !r.isLeaving() {
+				r.stopAfterRemoval()
 			}
 			return
 		}
 		if err != nil {
-			r.c.Logger.Debug("membership of this node is not settled", "err", err)
+			r.config.Logger.Debug("membership of this node is not settled", "err", err)
 		} else {
 			pause.Reset()
 		}
-		due = time.Now().Add(pause.Next())
+		notBefore = time.Now().Add(pause.Next())
 	}
 }
 
-func (r *Registrar) standing(called bool) standing {
-	me, listed := leadership.FindServer(r.cell.Configuration(), r.server())
-	own := r.ownAddr()
-	return standing{
-		listed: listed, votes: listed && me.Suffrage == raft.Voter, wants: r.disk.Identity().Wish || r.c.Diskless,
-		led: r.inContact(), home: own == "" || own == string(me.Address), called: called,
+func (r *Registrar) currentStatus(unknownPeerCalled bool) membershipStatus {
+	me, listed := leadership.FindServer(r.cell.Configuration(), r.serverID())
+	own := r.advertisedAddr()
+	return membershipStatus{
+		isMember:          listed,
+		isVoter:           listed && me.Suffrage == raft.Voter,
+		wantsVote:         r.disk.Identity().Wish || r.config.Diskless,
+		hasLeader:         r.hasLeaderContact(),
+		atRecordedAddr:    own == "" || own == string(me.Address),
+		unknownPeerCalled: unknownPeerCalled,
 	}
 }
 
-// votes reports whether this node is a voter by raft's latest configuration.
-func (r *Registrar) votes() bool {
-	me, listed := leadership.FindServer(r.cell.Configuration(), r.server())
+// isVoter reports whether this node is a voter in raft's latest configuration.
+func (r *Registrar) isVoter() bool {
+	me, listed := leadership.FindServer(r.cell.Configuration(), r.serverID())
 	return listed && me.Suffrage == raft.Voter
 }
 
-// WantsVote reports whether this node is a member that wants a vote, can get one, and has none yet. A node without a disk wants
-// back a vote that it has lost. During its trial it waits even if the cell has no vote to give, because it gets the next one.
+// WantsVote reports whether this node is a member that wants a vote, can get one, and has none yet.
+// A node without a disk wants back a vote that it has lost. During its trial it waits even if the
+// cell has no vote to give, because it gets the next one.
 func (r *Registrar) WantsVote() bool {
 	if r.disk == nil {
 		return false
 	}
 	wish := r.disk.Identity().Wish
-	if !wish && !(r.c.Diskless && r.cell.running()) {
+	if !wish && !(r.config.Diskless && r.cell.isRunning()) {
 		return false
 	}
 	conf := r.cell.Configuration()
-	me, listed := leadership.FindServer(conf, r.server())
+	me, listed := leadership.FindServer(conf, r.serverID())
 	if !listed {
-		return wish // it has been taken in, and the configuration that says so is on its way
+		return wish // The node was added, but has not received that configuration yet.
 	}
 	return me.Suffrage != raft.Voter && (leadership.RoomToVote(conf) || r.Trial() > 0)
 }
 
-// inquire asks the cell leader for what is not settled.
-func (r *Registrar) inquire(s standing) error {
-	if !s.known() {
-		if err := r.onlyOne(); err != nil {
-			r.c.Life.Fail(err)
+// settleMembership asks the cell leader to confirm this node's membership and address, and to give
+// it a vote, as far as s shows a need.
+func (r *Registrar) settleMembership(s membershipStatus) error {
+	if !s.isSettled() {
+		if err := r.checkNoDuplicate(); err != nil {
+			r.config.Life.Fail(err)
 			return err
 		}
-		if err := r.announce(); err != nil {
+		if err := r.announceToLeader(); err != nil {
 			return err
 		}
 	}
-	if s.begs() && r.inContact() {
-		return r.askVote()
+	if s.shouldRequestVote() && r.hasLeaderContact() {
+		return r.requestPromotion()
 	}
 	return nil
 }
 
-// inContact reports whether this node leads, or has heard from its leader lately.
-func (r *Registrar) inContact() bool {
+// hasLeaderContact reports whether this node leads, or has heard from its leader recently.
+func (r *Registrar) hasLeaderContact() bool {
 	if r.cell.Leads() {
 		return true
 	}
@@ -129,16 +137,16 @@ func (r *Registrar) inContact() bool {
 	return !last.IsZero() && time.Since(last) < r.net.Silence()
 }
 
-// announce asks the cell leader whether this node is a member, and tells it where it is. It returns ErrRemoved if it is none any
-// more.
-func (r *Registrar) announce() error {
+// announceToLeader sends this node's address to the cell leader, and asks whether the node is still
+// a member. It returns ErrRemoved if not.
+func (r *Registrar) announceToLeader() error {
 	q := &wire.MemberCall{Op: wire.MemberAnnounce}
-	r.sign(q)
-	ctx, cancel := context.WithTimeout(r.c.Life.Life(), r.cell.CallTimeout())
+	r.fillSender(q)
+	ctx, cancel := context.WithTimeout(r.config.Life.Life(), r.cell.CallTimeout())
 	a, leads, err := r.cell.Serve(ctx, q)
 	cancel()
 	if !leads {
-		a, err = r.ask(r.memberAddrs(), q)
+		a, err = r.askLeaderVia(r.memberAddrs(), q)
 	}
 	if err != nil {
 		return err
@@ -151,28 +159,31 @@ func (r *Registrar) announce() error {
 		}
 		return fault.ErrRemoved
 	}
-	r.learn(serversOf(a))
+	r.setNamedMembers(serversOf(a))
 	return nil
 }
 
-// askVote asks for this node's vote, and waits for a while until it has caught up.
-func (r *Registrar) askVote() error {
-	ctx, cancel := context.WithTimeout(r.c.Life.Life(), r.cell.CallTimeout())
+// requestPromotion asks the cell leader to make this node a voter. The leader waits a limited time
+// for the node to catch up.
+func (r *Registrar) requestPromotion() error {
+	ctx, cancel := context.WithTimeout(r.config.Life.Life(), r.cell.CallTimeout())
 	defer cancel()
 	q := &wire.MemberCall{Op: wire.MemberAdd, Vote: true}
-	r.sign(q)
+	r.fillSender(q)
 	_, err := r.cell.AskOnce(ctx, q)
 	return err
 }
 
-// leave ends a node that was removed. The directory says so first: whatever happens then, it never comes back.
-func (r *Registrar) leave() {
+// stopAfterRemoval stops a node that was removed from the cell. It first records the removal on
+// disk, so that the node never comes back, even after a crash.
+func (r *Registrar) stopAfterRemoval() {
 	if r.disk.Removed() != nil {
-		return // the node is failing
+		return // The disk has failed, and the node is stopping.
 	}
-	r.c.Logger.Warn("this node was removed from the cell")
-	r.c.Leave()
+	r.config.Logger.Warn("this node was removed from the cell")
+	r.config.Leave()
 }
 
-// call has the node ask the cell leader how it stands. It never blocks.
-func (r *Registrar) call() { life.Wake(r.wake) }
+// triggerMembershipCheck makes maintainMembership ask the cell leader about this node's membership.
+// It never blocks.
+func (r *Registrar) triggerMembershipCheck() { life.Wake(r.unknownPeerCalled) }

@@ -14,8 +14,9 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// A world of three nodes that found a cell: a has the smallest ID. Disks are numbered; a lost one is followed by the next. Answers
-// are as old as they like to be: a node judges by what it heard since it judged last. internal/test/robust/fresh searches far more.
+// A world of three nodes that found a cell: a has the smallest ID. Disks are numbered; a lost one
+// is followed by the next. Answers are as old as they like to be: a node judges by what it heard
+// since it judged last. internal/test/robust/fresh searches far more.
 type world struct {
 	at    [3]seat
 	heard [3][3]seat // by whom, of whom; without a disk: silent
@@ -151,7 +152,8 @@ func (w world) next(faults uint8) (all []world) {
 	return all
 }
 
-// spare reports whether disk i may be lost without a person's help: most disks of no list to which most are bound go.
+// spare reports whether disk i may be lost without a person's help: most disks of no list to which
+// most are bound go.
 func (w *world) spare(i int) bool {
 	for _, s := range w.at {
 		here, left := 0, 0
@@ -187,8 +189,9 @@ func (w *world) count(l list) {
 	}
 }
 
-// Goal: whatever a node hears when, and whichever disk is lost, there is one cell, and all get into it from wherever they are.
-// Method: all worlds that can be reached, judged by the rules that nodes go by.
+// Goal: whatever a node hears when, and whichever disk is lost, there is one cell, and all get into
+// it from wherever they are. Method: all worlds that can be reached, judged by the rules that nodes
+// go by.
 func TestFoundingModel(t *testing.T) {
 	for _, faults := range []uint8{0, 1} {
 		first := world{at: [3]seat{{disk: 1}, {disk: 1}, {disk: 1}}}

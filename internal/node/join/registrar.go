@@ -20,7 +20,7 @@ import (
 // IntervalMax is the longest pause between two attempts to find the cell.
 const IntervalMax = 5 * time.Second
 
-// Config is what a Registrar works by. Fields that chubby.Options has too are explained there.
+// Config configures a Registrar. chubby.Options explains the fields of the same names.
 type Config struct {
 	leadership.Settings
 
@@ -32,49 +32,66 @@ type Config struct {
 	Nonvoter          bool
 	StartInterval     time.Duration
 	MajorityTimeout   time.Duration // how long a diskless node waits for a majority that cannot come back
-	Epoch             func() uint64 // that of a cell which is founded now
+	Epoch             func() uint64 // returns the epoch of a cell that is founded now
 
 	Life   *life.Group
 	Logger *slog.Logger
 
-	// Renamed is told when the node takes another incarnation, which it does only before Start. May be nil.
+	// Renamed is called when the node takes another incarnation, which it does only before Start.
+	// It may be nil.
 	Renamed func(server raft.ServerID)
-	// Start runs raft on a store that belongs to a cell. It is called once at most, before Decided is closed.
+	// Start runs raft on a store that belongs to a cell. It is called once at most, before Decided
+	// is closed.
 	Start func(cell [16]byte, epoch uint64) error
-	// Leave ends the sessions of a node that was removed, and the node. Its disk knows by then.
+	// Leave ends the sessions of a node that was removed, and then the node. The removal is already
+	// recorded on disk.
 	Leave func()
 }
 
-// Registrar brings a node into its cell and looks after its membership. All methods are safe for concurrent use after Connect.
+// Registrar brings a node into its cell and maintains its membership. All methods are safe for
+// concurrent use after Connect.
 type Registrar struct {
-	c         Config
-	disk      disk
-	net       network
-	cell      cell
-	resolver  *resolver // for a node with Expect
-	trial     *trial
-	voted     atomic.Bool   // this process has seen itself as a voter
-	life      string        // a random number of this process
-	behindNAT string        // its own address, which it cannot dial; seek's, and then survey's
-	looked    time.Time     // when a member said last that no other process runs as this one; keep's
-	decided   chan struct{} // closed when raft runs, or never will
-	wake      chan struct{} // cap 1: somebody whom this node does not know wants to speak raft to it
-	news      chan struct{} // cap 1: before raft runs, somebody else stands otherwise than before
-	mu        struct {
+	config       Config
+	disk         membershipStore
+	net          network
+	cell         localMember
+	resolver     *resolver // used only with Expect
+	trial        *trial
+	wasVoter     atomic.Bool // this process has seen itself as a voter
+	processToken string      // a random value that tells this process from a duplicate
+
+	// unreachableOwnAddr is this node's own address, if the node cannot dial it, as behind NAT.
+	// Only findCell uses it, and later watchJoinAddrs.
+	unreachableOwnAddr string
+	// lastDuplicateCheck is when a member last confirmed that no other process runs as this node.
+	// Only maintainMembership uses it.
+	lastDuplicateCheck time.Time
+
+	decided           chan struct{} // closed when raft runs, or never will
+	unknownPeerCalled chan struct{} // cap 1: a node outside the configuration opened a stream
+	founderChanged    chan struct{} // cap 1: another possible founder has changed its state
+
+	mu struct {
 		sync.Mutex
-		obstacle error                     // why the node is in no cell yet, or stays in one without a future
-		last     raft.ServerID             // the leader that said that this node was removed
-		members  []raft.Server             // as the cell leader named them, and where they are; while this log may be too old to know
-		asks     bool                      // the node is in no cell, and wants to be taken in
-		heard    map[string]string         // how each possible founder stood when it asked last
-		refused  map[raft.ServerID]refusal // members of which a second process was refused here
-		own      string                    // where others reach this node, as it found out; "" = it was told, or does not know yet
-		parts    bool                      // it is being removed because it asked for that
+		// obstacle is why the node is in no cell yet, or cannot leave a cell without a majority.
+		obstacle error
+		// namedMembers are the members and addresses that the cell leader named. They are used
+		// while this node's own log may be too old.
+		namedMembers []raft.Server
+
+		removedBy      raft.ServerID     // the leader that said that this node was removed
+		asksToJoin     bool              // the node is in no cell, and asks a cell to add it
+		founderStates  map[string]string // the state that each possible founder sent last, by ID
+		discoveredAddr string            // this node's address as found by polling; "" if not found
+		leaving        bool              // this node has asked for its own removal
+
+		// duplicates has the members of which this node has refused a second process.
+		duplicates map[raft.ServerID]refusedDuplicate
 	}
 }
 
-// disk keeps the node's membership: a storage.Store.
-type disk interface {
+// membershipStore keeps the node's membership on disk. storage.Store implements it.
+type membershipStore interface {
 	Identity() storage.Identity
 	Founding() (storage.Founding, bool)
 	Takers() []raft.Server
@@ -87,7 +104,7 @@ type disk interface {
 	Removed() error
 }
 
-// network is the node's transport.
+// network is what a Registrar needs of the node's transport.
 type network interface {
 	Addr() string
 	CellID() wire.CellID
@@ -96,27 +113,30 @@ type network interface {
 	Resolve(ctx context.Context, addr string) ([]string, error)
 }
 
-// cell is the node's part in its cell.
-type cell interface {
-	running() bool // all but CallTimeout is for a node that runs raft
+// localMember is what a Registrar needs of this node's member.Node. Except for isRunning and
+// CallTimeout, the methods may be called only when raft runs.
+type localMember interface {
+	isRunning() bool // reports whether raft has started
 	leader() raft.ServerID
-	lastContact() time.Time // with the leader; zero: none yet
+	lastContact() time.Time // when the leader was last heard; zero if never
 	Leads() bool
 	Configuration() raft.Configuration
-	votes(id raft.ServerID) bool // by a configuration that is committed
+	isCommittedVoter(id raft.ServerID) bool
 	Serve(ctx context.Context, q *wire.MemberCall) (a *wire.MemberAnswer, leads bool, err error)
 	AskOnce(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error)
 	CallTimeout() time.Duration
 }
 
-// part is a member.Node as its registrar sees it.
-type part struct{ *member.Node }
+// memberAdapter makes a member.Node implement localMember.
+type memberAdapter struct{ *member.Node }
 
-func (p part) running() bool          { return p.Raft() != nil }
-func (p part) lastContact() time.Time { return p.Raft().LastContact() }
-func (p part) leader() raft.ServerID  { _, id := p.Raft().LeaderWithID(); return id }
-func (p part) votes(id raft.ServerID) bool {
-	committed, f := p.Raft().CommitIndex(), p.Raft().GetConfiguration() // in this order
+func (p memberAdapter) isRunning() bool        { return p.Raft() != nil }
+func (p memberAdapter) lastContact() time.Time { return p.Raft().LastContact() }
+func (p memberAdapter) leader() raft.ServerID  { _, id := p.Raft().LeaderWithID(); return id }
+func (p memberAdapter) isCommittedVoter(id raft.ServerID) bool {
+	// Read the commit index first, and then the configuration.
+	committed := p.Raft().CommitIndex()
+	f := p.Raft().GetConfiguration()
 	if f.Error() != nil || f.Index() > committed {
 		return false
 	}
@@ -124,58 +144,72 @@ func (p part) votes(id raft.ServerID) bool {
 	return ok && s.Suffrage == raft.Voter
 }
 
-// New makes the registrar of a node that has no disk and no network yet. Connect comes before anything else but LastLeader.
+// New returns the Registrar of a node that has no disk and no network yet. Connect must be called
+// before any other method except LastLeader.
 func New(c Config) *Registrar {
-	return &Registrar{c: c, life: newLife(), trial: newTrial(c), decided: make(chan struct{}), wake: make(chan struct{}, 1), news: make(chan struct{}, 1)}
+	return &Registrar{
+		config:            c,
+		processToken:      newProcessToken(),
+		trial:             newTrial(c),
+		decided:           make(chan struct{}),
+		unknownPeerCalled: make(chan struct{}, 1),
+		founderChanged:    make(chan struct{}, 1),
+	}
 }
 
-// Connect gives the registrar the node's disk, its way to others and its part in the cell. The transport may ask Authorize, Vouch and
-// Addresses once it has been given here.
+// Connect gives the Registrar the node's store, transport and member. From then on the transport
+// may call Authorize, Vouch and Addresses.
 func (r *Registrar) Connect(s *storage.Store, t *transport.Transport, m *member.Node) {
-	r.disk, r.net, r.cell = s, t, part{m}
-	r.resolver = &resolver{names: r.c.Join, memory: max(r.c.MajorityTimeout, toldFor), life: r.c.Life, resolve: t.Resolve}
-	t.Handle(wire.KindFound, r.answer)
+	r.disk, r.net, r.cell = s, t, memberAdapter{m}
+	r.resolver = &resolver{
+		names:     r.config.Join,
+		retention: max(r.config.MajorityTimeout, addrValidFor),
+		life:      r.config.Life,
+		resolve:   t.Resolve,
+	}
+	t.Handle(wire.KindFound, r.serveFoundCall)
 }
 
-// server is this node's server id.
-func (r *Registrar) server() raft.ServerID {
-	return raft.ServerID(r.c.ID + "." + r.disk.Identity().Incarnation)
+// serverID returns this node's raft server id: its ID and its incarnation.
+func (r *Registrar) serverID() raft.ServerID {
+	return raft.ServerID(r.config.ID + "." + r.disk.Identity().Incarnation)
 }
 
-// Enter brings the node into its cell: at once when its disk knows which that is, or when it is to be one of its own, and else in
-// the background, until it succeeds or the node ends.
+// Enter brings the node into its cell. It does so at once if the disk names the cell, or if the
+// node founds a cell alone. Otherwise it keeps trying in the background, until it succeeds or the
+// node stops.
 func (r *Registrar) Enter() error {
 	id := r.disk.Identity()
 	f, founded := r.disk.Founding()
 	var enter func() error
 	switch {
 	case founded:
-		enter = func() error { return r.start(CellID(r.c.Cell, f), f.Epoch) }
+		enter = func() error { return r.startRaft(CellID(r.config.Cell, f), f.Epoch) }
 	case id.Joined:
-		r.learn(r.disk.Takers())
-		enter = func() error { return r.start(id.CellID, id.Epoch) }
-	case r.c.JoinOnly || len(r.c.Join) > 0 || len(r.seeker().Addrs()) > 0:
-		r.c.Life.Go(r.seek)
+		r.setNamedMembers(r.disk.Takers())
+		enter = func() error { return r.startRaft(id.CellID, id.Epoch) }
+	case r.config.JoinOnly || len(r.config.Join) > 0 || len(r.newSeeker().Addrs()) > 0:
+		r.config.Life.Go(r.findCell)
 		return nil
 	default:
-		enter = func() error { return r.adopt(r.alone()) }
+		enter = func() error { return r.foundCell(r.singleNodeFounding()) }
 	}
 	defer close(r.decided)
 	return enter()
 }
 
-// start runs raft, and has the node look after its membership.
-func (r *Registrar) start(cell [16]byte, epoch uint64) error {
-	if r.c.Diskless {
-		r.trial.skipIfFirstStart(epoch, r.c.Epoch())
+// startRaft starts raft in the given cell, and the goroutines that maintain the node's membership.
+func (r *Registrar) startRaft(cell [16]byte, epoch uint64) error {
+	if r.config.Diskless {
+		r.trial.skipIfFirstStart(epoch, r.config.Epoch())
 	}
-	if err := r.c.Start(cell, epoch); err != nil {
+	if err := r.config.Start(cell, epoch); err != nil {
 		return err
 	}
-	r.voted.Store(r.votes())
-	r.c.Life.Go(r.keep)
-	if r.c.Expect > 0 {
-		r.c.Life.Go(r.survey)
+	r.wasVoter.Store(r.isVoter())
+	r.config.Life.Go(r.maintainMembership)
+	if r.config.Expect > 0 {
+		r.config.Life.Go(r.watchJoinAddrs)
 	}
 	return nil
 }
@@ -183,7 +217,8 @@ func (r *Registrar) start(cell [16]byte, epoch uint64) error {
 // Decided is closed when raft runs, or never will.
 func (r *Registrar) Decided() <-chan struct{} { return r.decided }
 
-// Obstacle tells why the node is in no cell yet, or why it cannot leave one without a majority; nil if nothing is known.
+// Obstacle returns why the node is in no cell yet, or why it cannot leave a cell that has no
+// majority. It returns nil if no reason is known.
 func (r *Registrar) Obstacle() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -197,41 +232,43 @@ func (r *Registrar) setObstacle(err error) (old error) {
 	return old
 }
 
-// LastLeader is whom a removed node tells that its sessions end, though raft has lost sight of it. "" = it was not removed.
+// LastLeader returns the leader that said that this node was removed, or "" if it was not. A
+// removed node ends its sessions through this leader, because its raft knows no leader any more.
 func (r *Registrar) LastLeader() raft.ServerID {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.mu.last
+	return r.mu.removedBy
 }
 
 func (r *Registrar) setLastLeader(id raft.ServerID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.last = id
+	r.mu.removedBy = id
 }
 
-// learn replaces the members that the cell leader named.
-func (r *Registrar) learn(list []raft.Server) {
+// setNamedMembers replaces the list of members that the cell leader named.
+func (r *Registrar) setNamedMembers(list []raft.Server) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.members = list
+	r.mu.namedMembers = list
 }
 
-// Leave says that this node is about to ask for its own removal, which is then no news.
+// Leave records that this node is about to ask for its own removal. The Registrar then does not
+// stop the node when it learns of the removal.
 func (r *Registrar) Leave() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.parts = true
+	r.mu.leaving = true
 }
 
-func (r *Registrar) parts() bool {
+func (r *Registrar) isLeaving() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.mu.parts
+	return r.mu.leaving
 }
 
-func (r *Registrar) named() []raft.Server {
+func (r *Registrar) namedMembers() []raft.Server {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.mu.members
+	return r.mu.namedMembers
 }

@@ -22,18 +22,19 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// town is a network of registrars in memory: each is at "id:1".
-type town struct {
+// testNetwork is a network of registrars in memory: each is at "id:1".
+type testNetwork struct {
 	mu      sync.Mutex
 	nodes   map[string]*node // by address
 	unnamed error            // why names cannot be looked up
 	lookups int
 }
 
-// node is a registrar with all that it has to do with. It is also its disk and its part in the cell.
+// node is a registrar with all that it has to do with. It is also its disk and its part in the
+// cell.
 type node struct {
 	*Registrar
-	town *town
+	town *testNetwork
 	addr string
 
 	mu     sync.Mutex
@@ -53,7 +54,7 @@ type node struct {
 }
 
 // open makes a node whose life ends with the test.
-func (w *town) open(t *testing.T, c Config) *node {
+func (w *testNetwork) open(t *testing.T, c Config) *node {
 	t.Helper()
 	n := &node{town: w, addr: c.ID + ":1", id: storage.Identity{ID: c.ID, Cell: "c", Incarnation: "x"}}
 	c.Cell, c.Listen = "c", n.addr
@@ -74,7 +75,7 @@ func (w *town) open(t *testing.T, c Config) *node {
 	}
 	n.Registrar = New(c)
 	n.disk, n.net, n.cell = n, n, n
-	n.resolver = &resolver{names: c.Join, memory: max(c.MajorityTimeout, toldFor), life: c.Life, resolve: n.Resolve}
+	n.resolver = &resolver{names: c.Join, retention: max(c.MajorityTimeout, addrValidFor), life: c.Life, resolve: n.Resolve}
 	w.mu.Lock()
 	if w.nodes == nil {
 		w.nodes = make(map[string]*node)
@@ -88,13 +89,13 @@ func (w *town) open(t *testing.T, c Config) *node {
 	return n
 }
 
-func (w *town) at(addr string) *node {
+func (w *testNetwork) at(addr string) *node {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.nodes[addr]
 }
 
-func (w *town) leave(addr string) {
+func (w *testNetwork) leave(addr string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.nodes, addr)
@@ -120,9 +121,9 @@ func (n *node) CallAddr(ctx context.Context, addr string, k wire.Kind, b []byte)
 	if other == nil {
 		return transport.PeerInfo{}, nil, errors.New("nobody is there")
 	}
-	from := transport.PeerInfo{Server: n.server(), ID: n.c.ID}
+	from := transport.PeerInfo{Server: n.serverID(), ID: n.config.ID}
 	if k == wire.KindFound {
-		b, err := other.answer(ctx, from, b)
+		b, err := other.serveFoundCall(ctx, from, b)
 		return transport.PeerInfo{}, b, err
 	}
 	q, err := wire.KindAsk.ParseMemberCall(b)
@@ -199,8 +200,8 @@ func (n *node) Removed() error {
 	return nil
 }
 
-func (n *node) running() bool              { return n.CellID() != (wire.CellID{}) }
-func (n *node) Leads() bool                { return n.leader() == n.server() }
+func (n *node) isRunning() bool            { return n.CellID() != (wire.CellID{}) }
+func (n *node) Leads() bool                { return n.leader() == n.serverID() }
 func (n *node) CallTimeout() time.Duration { return time.Second }
 func (n *node) leader() raft.ServerID {
 	n.mu.Lock()
@@ -220,7 +221,7 @@ func (n *node) Configuration() raft.Configuration {
 	return raft.Configuration{Servers: n.conf}
 }
 
-func (n *node) votes(id raft.ServerID) bool {
+func (n *node) isCommittedVoter(id raft.ServerID) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	s, ok := leadership.FindServer(raft.Configuration{Servers: n.conf}, id)
@@ -257,23 +258,24 @@ func (n *node) ops() (ops []wire.MemberOp) {
 	return ops
 }
 
-// As long as the name service fails, a name may lead to this node and stand for others too, who are in a cell.
+// As long as the name service fails, a name may lead to this node and stand for others too, who are
+// in a cell.
 func TestFoundsNothingBesideUnknownNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &town{unnamed: errors.New("server misbehaving")}
+		w := &testNetwork{unnamed: errors.New("server misbehaving")}
 		n := w.open(t, Config{ID: "a", Join: []string{"a:1"}, Settings: leadership.Settings{Expect: 1}})
 		if err := n.Enter(); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		if why := n.Obstacle(); n.running() || why == nil || !strings.Contains(why.Error(), "misbehaving") {
-			t.Errorf("it runs: %v, and waits because of %v", n.running(), why)
+		if why := n.Obstacle(); n.isRunning() || why == nil || !strings.Contains(why.Error(), "misbehaving") {
+			t.Errorf("it runs: %v, and waits because of %v", n.isRunning(), why)
 		}
 		w.mu.Lock()
 		w.unnamed = nil
 		w.mu.Unlock()
 		time.Sleep(10 * time.Second)
-		if !n.running() {
+		if !n.isRunning() {
 			t.Errorf("it still waits: %v", n.Obstacle())
 		}
 	})
@@ -282,7 +284,7 @@ func TestFoundsNothingBesideUnknownNames(t *testing.T) {
 // Three nodes found one cell, whichever comes first, as soon as all are there.
 func TestFound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := new(town)
+		w := new(testNetwork)
 		peers := map[string]string{"a": "a:1", "b": "b:1", "c": "c:1"}
 		var nodes []*node
 		for i, id := range []string{"c", "a", "b"} {
@@ -292,8 +294,8 @@ func TestFound(t *testing.T) {
 			}
 			nodes = append(nodes, n)
 			time.Sleep(10 * time.Second)
-			if n.running() != (i == 2) {
-				t.Errorf("%s runs: %v, when %d nodes are up: %v", id, n.running(), i+1, n.Obstacle())
+			if n.isRunning() != (i == 2) {
+				t.Errorf("%s runs: %v, when %d nodes are up: %v", id, n.isRunning(), i+1, n.Obstacle())
 			}
 		}
 		if err := nodes[0].Obstacle(); err != nil {
@@ -302,16 +304,17 @@ func TestFound(t *testing.T) {
 		for _, n := range nodes {
 			<-n.Decided()
 			if n.CellID() != nodes[0].CellID() || len(n.list.Servers) != 3 {
-				t.Errorf("%s is in cell %x with %v, %s in %x", n.c.ID, n.CellID(), n.list.Servers, nodes[0].c.ID, nodes[0].CellID())
+				t.Errorf("%s is in cell %x with %v, %s in %x", n.config.ID, n.CellID(), n.list.Servers, nodes[0].config.ID, nodes[0].CellID())
 			}
 		}
 	})
 }
 
-// A node whose addresses lead to two cells joins neither, and says which they are; when one has gone it joins the other.
+// A node whose addresses lead to two cells joins neither, and says which they are; when one has
+// gone it joins the other.
 func TestJoinRefusesTwoCells(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := new(town)
+		w := new(testNetwork)
 		for _, id := range []string{"a", "b"} { // each alone
 			n := w.open(t, Config{ID: id})
 			if err := n.Enter(); err != nil {
@@ -327,8 +330,8 @@ func TestJoinRefusesTwoCells(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		err := n.Obstacle()
-		if n.running() || !errors.Is(err, fault.ErrWrongCell) {
-			t.Fatalf("runs: %v, in its way: %v", n.running(), err)
+		if n.isRunning() || !errors.Is(err, fault.ErrWrongCell) {
+			t.Fatalf("runs: %v, in its way: %v", n.isRunning(), err)
 		}
 		for _, id := range []string{"a", "b"} {
 			if want := fmt.Sprintf("%s:1 is in cell %x", id, w.at(id+":1").CellID()); !strings.Contains(err.Error(), want) {
@@ -343,11 +346,11 @@ func TestJoinRefusesTwoCells(t *testing.T) {
 	})
 }
 
-// A node that comes with a new disk to a cell that was founded with its old one asks to be taken in, and tells what the leader says
-// to that.
+// A node that comes with a new disk to a cell that was founded with its old one asks to be taken
+// in, and tells what the leader says to that.
 func TestFoundedWithoutThisDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := new(town)
+		w := new(testNetwork)
 		a := w.open(t, Config{ID: "a"})
 		a.list = storage.Founding{Epoch: 7, Servers: []raft.Server{{ID: "a.x"}, {ID: "n.old"}}}
 		a.says = func(*wire.MemberCall) (*wire.MemberAnswer, error) {
@@ -361,8 +364,8 @@ func TestFoundedWithoutThisDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		if err := n.Obstacle(); err == nil || !strings.Contains(err.Error(), "4 of 5 minutes") || n.running() {
-			t.Errorf("%v, runs: %v", err, n.running())
+		if err := n.Obstacle(); err == nil || !strings.Contains(err.Error(), "4 of 5 minutes") || n.isRunning() {
+			t.Errorf("%v, runs: %v", err, n.isRunning())
 		}
 		if ops := a.ops(); len(ops) == 0 || ops[0] != wire.MemberAdd {
 			t.Errorf("it asks for %v", ops)
@@ -371,7 +374,7 @@ func TestFoundedWithoutThisDisk(t *testing.T) {
 }
 
 // inCell is a node of a cell that a leads, as raft sees it.
-func inCell(t *testing.T, w *town, suffrage raft.ServerSuffrage, wish bool) (n, lead *node) {
+func inCell(t *testing.T, w *testNetwork, suffrage raft.ServerSuffrage, wish bool) (n, lead *node) {
 	t.Helper()
 	lead = w.open(t, Config{ID: "a"})
 	n = w.open(t, Config{ID: "n"})
@@ -387,19 +390,19 @@ func inCell(t *testing.T, w *town, suffrage raft.ServerSuffrage, wish bool) (n, 
 // What a node asks for depends on how it stands.
 func TestKeep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, lead := inCell(t, new(town), raft.Voter, true)
+		n, lead := inCell(t, new(testNetwork), raft.Voter, true)
 		time.Sleep(time.Minute)
 		if ops := append(n.ops(), lead.ops()...); ops != nil || n.Identity().Wish {
 			t.Errorf("a voter asks for %v, wants a vote: %v", ops, n.Identity().Wish)
 		}
-		n.call()
+		n.triggerMembershipCheck()
 		time.Sleep(time.Second)
 		if ops := lead.ops(); !slices.Contains(ops, wire.MemberAnnounce) {
 			t.Errorf("when a stranger comes it asks for %v", ops)
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
-		n, _ := inCell(t, new(town), raft.Nonvoter, true)
+		n, _ := inCell(t, new(testNetwork), raft.Nonvoter, true)
 		time.Sleep(time.Second)
 		if ops := n.ops(); len(ops) == 0 || ops[0] != wire.MemberAdd {
 			t.Errorf("one that wants a vote asks for %v", ops)
@@ -407,10 +410,11 @@ func TestKeep(t *testing.T) {
 	})
 }
 
-// A vote that a leader could not commit is taken back by the next one, and the node asks for it again.
+// A vote that a leader could not commit is taken back by the next one, and the node asks for it
+// again.
 func TestKeepLosesVote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, _ := inCell(t, new(town), raft.Nonvoter, true)
+		n, _ := inCell(t, new(testNetwork), raft.Nonvoter, true)
 		set := func(suffrage raft.ServerSuffrage, early bool) {
 			n.mu.Lock()
 			defer n.mu.Unlock()
@@ -430,7 +434,7 @@ func TestKeepLosesVote(t *testing.T) {
 // A node leaves by the word of the leader and by no other, and its disk knows first.
 func TestRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, lead := inCell(t, new(town), raft.Voter, false)
+		n, lead := inCell(t, new(testNetwork), raft.Voter, false)
 		left := func() bool {
 			n.mu.Lock()
 			defer n.mu.Unlock()
@@ -458,7 +462,7 @@ func TestRemoved(t *testing.T) {
 // Who may speak raft to a node, and by which name.
 func TestAdmit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, _ := inCell(t, new(town), raft.Voter, false)
+		n, _ := inCell(t, new(testNetwork), raft.Voter, false)
 		member, stranger := transport.PeerInfo{Server: "a.x"}, transport.PeerInfo{Server: "z.x"}
 		for _, c := range []struct {
 			name    string
@@ -491,8 +495,8 @@ func TestAdmit(t *testing.T) {
 }
 
 func TestAddresses(t *testing.T) {
-	n := new(town).open(t, Config{ID: "n", Peers: map[string]string{"n": "n:1", "a": "a:1"}, Join: []string{"j:1", "a:1"}})
-	n.learn([]raft.Server{{ID: "a.x", Address: "a:3"}})
+	n := new(testNetwork).open(t, Config{ID: "n", Peers: map[string]string{"n": "n:1", "a": "a:1"}, Join: []string{"j:1", "a:1"}})
+	n.setNamedMembers([]raft.Server{{ID: "a.x", Address: "a:3"}})
 	if got := n.Addresses("a.x", "a:2"); !slices.Equal(got, []string{"a:1", "a:2", "a:3", "j:1"}) {
 		t.Errorf("a may be at %v", got)
 	}
@@ -519,7 +523,7 @@ func TestOwnAddr(t *testing.T) {
 	} {
 		r := New(Config{ID: "a", Listen: c.listen, Advertise: c.advertise, Peers: map[string]string{"a": c.peer}})
 		r.net = &node{addr: c.addr}
-		if got := r.ownAddr(); got != c.want {
+		if got := r.advertisedAddr(); got != c.want {
 			t.Errorf("%+v: %q", c, got)
 		}
 	}

@@ -11,58 +11,62 @@ import (
 	"github.com/chubbygo/chubby/internal/base/life"
 )
 
-// A node with Expect knows the others by names. Each stands for all its addresses, and these change as replicas come and go, so the
-// node looks them up again and again. Two things keep it from taking an answer as it is:
+// A node with Expect knows the others by DNS names. Each name stands for several addresses, which
+// change as replicas come and go, so the node looks the names up again and again. It cannot simply
+// use the latest answer, for two reasons:
 //
-//   - Many tell only some of the addresses at a time. So each counts for some seconds. Else the founders of a cell would have others
-//     before them in each round, and write one list after the other.
-//   - A name service may take half a minute, because the first of its servers is down. So a question goes on when nobody waits for it any
-//     longer, and its answer serves whoever looks next.
+//   - Many name services return only some of the addresses at a time. So each address stays valid
+//     for some seconds. Otherwise the founders of a cell would see different nodes in each round,
+//     and write one founding list after the other.
+//   - A lookup may take half a minute if the first name server is down. So a lookup continues when
+//     its caller stops waiting, and the next caller uses its result.
 
-// toldFor is for how long a node that looks for its cell goes by an address after the last answer that had it.
-const toldFor = IntervalMax
+// addrValidFor is how long a node that looks for its cell uses an address after the last DNS answer
+// that had it.
+const addrValidFor = IntervalMax
 
-// resolver knows what the names in Join stand for.
+// resolver looks up the names in Join, and remembers their addresses.
 type resolver struct {
-	names   []string
-	memory  time.Duration // for so long addresses are kept after the last answer that had them; at least toldFor
-	life    *life.Group
-	resolve func(ctx context.Context, addr string) ([]string, error)
+	names     []string
+	retention time.Duration // how long recentAddrs keeps an address; at least addrValidFor
+	life      *life.Group
+	resolve   func(ctx context.Context, addr string) ([]string, error)
 
 	mu struct {
 		sync.Mutex
-		asks     chan struct{}        // closed when the question under way is answered; nil = there is none
-		answered time.Time            // when the last one was; zero = none was
-		unknown  map[string]error     // names for which it had no address, and why
-		failed   time.Time            // when there was one last
-		told     map[string]time.Time // when an answer had an address last
+		lookupDone  chan struct{}        // closed when the running lookup ends; nil if none runs
+		lastLookup  time.Time            // when the last lookup ended; zero if none has
+		failedNames map[string]error     // names without an address in the last lookup, and why
+		lastFailure time.Time            // when a lookup last left a name without an address
+		lastSeen    map[string]time.Time // for each address, when a lookup last returned it
 	}
 }
 
-// look asks anew, and waits for the answer, but not longer than most.
-func (g *resolver) look(most time.Duration) {
+// refresh starts a lookup of all names unless one is running, and waits for its end or for the
+// timeout.
+func (g *resolver) refresh(timeout time.Duration) {
 	g.mu.Lock()
-	asks := g.mu.asks
-	if asks == nil {
-		asks = make(chan struct{})
-		if !g.life.TryGo(g.ask) {
+	done := g.mu.lookupDone
+	if done == nil {
+		done = make(chan struct{})
+		if !g.life.TryGo(g.resolveNames) {
 			g.mu.Unlock()
 			return
 		}
-		g.mu.asks = asks
+		g.mu.lookupDone = done
 	}
 	g.mu.Unlock()
-	t := time.NewTimer(most)
+	t := time.NewTimer(timeout)
 	defer t.Stop()
 	select {
-	case <-asks:
+	case <-done:
 	case <-t.C:
 	case <-g.life.Life().Done():
 	}
 }
 
-// ask looks all names up, beside each other.
-func (g *resolver) ask() {
+// resolveNames looks up all names concurrently, and records the results.
+func (g *resolver) resolveNames() {
 	type answer struct {
 		name  string
 		addrs []string
@@ -78,42 +82,43 @@ func (g *resolver) ask() {
 			answers <- answer{name, addrs, err}
 		}()
 	}
-	var there []string
+	var resolved []string
 	unknown := make(map[string]error)
 	for range g.names {
 		a := <-answers
 		if a.err != nil {
 			unknown[a.name] = a.err
 		}
-		there = append(there, a.addrs...)
+		resolved = append(resolved, a.addrs...)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
-	if g.mu.answered, g.mu.unknown = now, unknown; len(unknown) > 0 {
-		g.mu.failed = now
+	g.mu.lastLookup, g.mu.failedNames = now, unknown
+	if len(unknown) > 0 {
+		g.mu.lastFailure = now
 	}
-	if g.mu.told == nil {
-		g.mu.told = make(map[string]time.Time)
+	if g.mu.lastSeen == nil {
+		g.mu.lastSeen = make(map[string]time.Time)
 	}
-	maps.DeleteFunc(g.mu.told, func(_ string, at time.Time) bool { return now.Sub(at) > g.memory })
-	for _, addr := range there {
-		g.mu.told[addr] = now
+	maps.DeleteFunc(g.mu.lastSeen, func(_ string, at time.Time) bool { return now.Sub(at) > g.retention })
+	for _, addr := range resolved {
+		g.mu.lastSeen[addr] = now
 	}
-	close(g.mu.asks)
-	g.mu.asks = nil
+	close(g.mu.lookupDone)
+	g.mu.lookupDone = nil
 }
 
-// known gives the addresses that count now, and the names for which there are none.
-func (g *resolver) known() []string {
+// currentAddrs returns the addresses that are valid now, and the names that could not be resolved.
+func (g *resolver) currentAddrs() []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.mu.answered.IsZero() {
+	if g.mu.lastLookup.IsZero() {
 		return g.names
 	}
-	list := slices.Collect(maps.Keys(g.mu.unknown))
-	for addr, at := range g.mu.told {
-		if g.mu.answered.Sub(at) <= toldFor {
+	list := slices.Collect(maps.Keys(g.mu.failedNames))
+	for addr, at := range g.mu.lastSeen {
+		if g.mu.lastLookup.Sub(at) <= addrValidFor {
 			list = append(list, addr)
 		}
 	}
@@ -121,20 +126,21 @@ func (g *resolver) known() []string {
 	return list
 }
 
-// lately gives all addresses that were named within memory. It reports false if a name lacked its answer in that time: then others may
-// have been named as well.
-func (g *resolver) lately() (addrs []string, all bool) {
+// recentAddrs returns all addresses that a lookup returned within the retention time. complete is
+// false if a lookup failed in that time, so that addresses may be missing.
+func (g *resolver) recentAddrs() (addrs []string, complete bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return slices.Sorted(maps.Keys(g.mu.told)), time.Since(g.mu.failed) > g.memory
+	return slices.Sorted(maps.Keys(g.mu.lastSeen)), time.Since(g.mu.lastFailure) > g.retention
 }
 
-// lacks tells why nobody can be asked at addr: it is a name for which the name service has no answer.
-func (g *resolver) lacks(addr string) error {
+// lookupError returns an error if addr is a name of Join that has not been resolved, and nil
+// otherwise.
+func (g *resolver) lookupError(addr string) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.mu.answered.IsZero() && slices.Contains(g.names, addr) {
+	if g.mu.lastLookup.IsZero() && slices.Contains(g.names, addr) {
 		return fmt.Errorf("the name service has not answered yet for %s", addr)
 	}
-	return g.mu.unknown[addr]
+	return g.mu.failedNames[addr]
 }

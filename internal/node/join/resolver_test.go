@@ -14,14 +14,15 @@ import (
 	"github.com/chubbygo/chubby/internal/node/leadership"
 )
 
-// A name service that takes its time keeps nobody waiting for longer than he wants, and is asked one thing at a time. Addresses count for
-// some seconds after the last answer that had them, and are remembered for longer.
+// A name service that takes its time keeps nobody waiting for longer than he wants, and is asked
+// one thing at a time. Addresses count for some seconds after the last answer that had them, and
+// are remembered for longer.
 func TestResolver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
 		takes := 10 * time.Second
 		answer, fails := []string{"a:1", "b:1"}, error(nil)
-		g := &resolver{names: []string{"all:1"}, memory: 30 * time.Second, life: life.New(slog.New(slog.DiscardHandler), func() {})}
+		g := &resolver{names: []string{"all:1"}, retention: 30 * time.Second, life: life.New(slog.New(slog.DiscardHandler), func() {})}
 		g.resolve = func(context.Context, string) ([]string, error) {
 			asked.Add(1)
 			time.Sleep(takes)
@@ -29,12 +30,12 @@ func TestResolver(t *testing.T) {
 		}
 		look := func(most time.Duration) (took time.Duration) {
 			began := time.Now()
-			g.look(most)
+			g.refresh(most)
 			return time.Since(began)
 		}
 		want := func(when string, known ...string) {
 			t.Helper()
-			if got := g.known(); !slices.Equal(got, known) {
+			if got := g.currentAddrs(); !slices.Equal(got, known) {
 				t.Errorf("%s: %v, want %v", when, got, known)
 			}
 		}
@@ -43,7 +44,7 @@ func TestResolver(t *testing.T) {
 				t.Errorf("it waits for %v", took)
 			}
 		}
-		if want("not answered yet", "all:1"); asked.Load() != 1 || g.lacks("all:1") == nil {
+		if want("not answered yet", "all:1"); asked.Load() != 1 || g.lookupError("all:1") == nil {
 			t.Errorf("%d questions", asked.Load())
 		}
 		look(time.Minute)
@@ -55,35 +56,36 @@ func TestResolver(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		look(time.Second)
 		want("a has gone", "b:1", "c:1")
-		if lately, all := g.lately(); !slices.Equal(lately, []string{"a:1", "b:1", "c:1"}) || !all {
+		if lately, all := g.recentAddrs(); !slices.Equal(lately, []string{"a:1", "b:1", "c:1"}) || !all {
 			t.Errorf("lately %v, all: %v", lately, all)
 		}
 		answer, fails = nil, errors.New("no answer")
 		look(time.Second)
 		want("the name service fails", "all:1", "b:1", "c:1")
-		if _, all := g.lately(); all || !errors.Is(g.lacks("all:1"), fails) {
-			t.Errorf("all: %v, lacks: %v", all, g.lacks("all:1"))
+		if _, all := g.recentAddrs(); all || !errors.Is(g.lookupError("all:1"), fails) {
+			t.Errorf("all: %v, lacks: %v", all, g.lookupError("all:1"))
 		}
 		g.life.Cancel()
 		g.life.Wait()
 	})
 }
 
-// Others who stand differently each time that they ask do not make a node ask around as fast as it can.
+// Others who stand differently each time that they ask do not make a node ask around as fast as it
+// can.
 func TestRoundsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := new(town)
+		w := new(testNetwork)
 		n := w.open(t, Config{ID: "a", Join: []string{"a:1"}, Settings: leadership.Settings{Expect: 2}})
 		if err := n.Enter(); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 1000 {
-			n.hint("b", []byte{byte(i)})
+			n.noteFounderState("b", []byte{byte(i)})
 			time.Sleep(time.Millisecond)
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if w.lookups > roundsMost+1 {
+		if w.lookups > maxRoundsPerSecond+1 {
 			t.Errorf("%d rounds in a second", w.lookups)
 		}
 	})
@@ -92,7 +94,7 @@ func TestRoundsAreBounded(t *testing.T) {
 // Nodes without Expect look no names up, and know nothing of their own address.
 func TestOnlyExpectLooksUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := new(town)
+		w := new(testNetwork)
 		for _, id := range []string{"a", "b"} {
 			n := w.open(t, Config{ID: id, Peers: map[string]string{"a": "a:1", "b": "b:1"}, Join: []string{"all:1"}})
 			if err := n.Enter(); err != nil {
@@ -100,8 +102,8 @@ func TestOnlyExpectLooksUp(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Minute)
-		if n := w.at("a:1"); w.lookups != 0 || n.Registrar.mu.own != "" || !n.running() {
-			t.Errorf("%d lookups, address %q, runs: %v", w.lookups, n.Registrar.mu.own, n.running())
+		if n := w.at("a:1"); w.lookups != 0 || n.Registrar.mu.discoveredAddr != "" || !n.isRunning() {
+			t.Errorf("%d lookups, address %q, runs: %v", w.lookups, n.Registrar.mu.discoveredAddr, n.isRunning())
 		}
 	})
 }

@@ -19,52 +19,57 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// What a node decides from what it knows and was told. Nothing here has a clock, a disk or a network. internal/test/robust/fresh
-// searches all that can happen to three nodes that go by these functions.
+// This file has the rules by which a node founds or joins a cell. They are pure functions, without
+// clock, disk or network. internal/test/robust/fresh searches all that can happen to three nodes
+// that follow these rules.
 
-// Seeker is a node that does not run raft yet, as far as it matters for its way into a cell.
+// Seeker has the options and the saved state by which a node that does not run raft yet decides how
+// to get into a cell.
 type Seeker struct {
 	Cell, ID string
-	Server   raft.ServerID     // this disk
-	Peers    map[string]string // ID to address; a node that is not in it joins
-	Join     []string          // addresses of others
-	JoinOnly bool              // it never founds
-	Expect   int               // without Peers it founds a cell with all at Join, once they are so many; 0: it only joins
+	Server   raft.ServerID     // the server id of this node's disk
+	Peers    map[string]string // addresses by ID; a node that is not listed joins
+	Join     []string          // addresses of other nodes
+	JoinOnly bool              // the node never founds a cell
+	// Expect is how many nodes must answer at Join before a node without Peers founds a cell with
+	// all of them. With 0, such a node only joins.
+	Expect int
 
-	List  storage.Founding // the founding list that its disk has saved; without servers: none
-	Bound bool             // it runs by that list, and by no other as long as it is this disk
+	List  storage.Founding // the founding list that is saved on disk; no servers if none
+	Bound bool             // this disk has committed itself to List, and never to another
 }
 
-// Heard is what came from one address: what somebody told of himself, or why nothing came.
+// Heard is the result of polling one address: the node's answer, or the error.
 type Heard struct {
 	leadership.FoundAnswer
 	Err error
 
-	at string
+	addr string // the polled address; set only for founders that were found through Join
 }
 
-// Action is what a Seeker does next. Whatever it does, it asks all addresses anew before it judges again.
+// Action is what a Seeker does next. After every action it polls all addresses again before it
+// decides on the next.
 type Action uint8
 
 const (
-	Wait  Action = iota // nothing: Step.Why tells for what
-	Save                // sync Step.List in the place of the one that the disk has saved
-	Bind                // sync that this disk runs by Step.List
-	Run                 // start raft by the list that it is bound to
-	Renew               // take another incarnation, which has no list: this disk is no more
-	Ask                 // ask at Step.Addrs to be taken in by Step.Cell
+	Wait  Action = iota // do nothing; Step.Why has the reason
+	Save                // save Step.List on disk, replacing the saved list
+	Bind                // record on disk that this node is bound to Step.List
+	Run                 // start raft with the list that the node is bound to
+	Renew               // take a new incarnation without a list, and so become a new server
+	Ask                 // ask the nodes at Step.Addrs to add this node to Step.Cell
 )
 
-// Step is what a Seeker does next.
+// Step is the next Action of a Seeker, with its arguments.
 type Step struct {
 	Do    Action
-	List  storage.Founding // to Save, Bind or Run
-	Cell  string           // the cell to ask, hexadecimal; "" = whichever it is
-	Addrs []string         // who named it
-	Why   error            // it waits
+	List  storage.Founding // the founding list for Save, Bind or Run
+	Cell  string           // for Ask: the cell's id in hexadecimal; "" = any cell
+	Addrs []string         // for Ask: the addresses of the nodes that reported the cell
+	Why   error            // for Wait: the reason
 }
 
-// Addrs are the addresses to ask in each round.
+// Addrs returns the addresses to poll in each round.
 func (s Seeker) Addrs() []string {
 	var list []string
 	for _, id := range slices.Sorted(maps.Keys(s.Peers)) {
@@ -77,7 +82,8 @@ func (s Seeker) Addrs() []string {
 			list = append(list, addr)
 		}
 	}
-	if s.gathers() && s.Bound { // whoever it counts on is asked until he has gone, named or not
+	// A bound node keeps polling the founders on its list, even if DNS no longer returns them.
+	if s.foundsByExpect() && s.Bound {
 		for _, server := range s.List.Servers {
 			if addr := string(server.Address); !slices.Contains(list, addr) {
 				list = append(list, addr)
@@ -87,47 +93,54 @@ func (s Seeker) Addrs() []string {
 	return list
 }
 
-// gathers reports whether the node founds with all who are there, and not with Peers.
-func (s Seeker) gathers() bool { return s.Expect > 0 && len(s.Peers) == 0 }
+// foundsByExpect reports whether the node founds a cell with all nodes that answer at Join, and not
+// with a fixed list of Peers.
+func (s Seeker) foundsByExpect() bool { return s.Expect > 0 && len(s.Peers) == 0 }
 
-// Judge is the step after a round in which each of Addrs was asked once, all of them after the step before. epoch is that of a cell
-// which is founded now, by this node's clock.
+// Judge returns the step that follows from a round. In the round, each of Addrs must have been
+// polled once, after the previous step. epoch is the epoch of a cell that is founded now, by this
+// node's clock.
 func (s Seeker) Judge(round map[string]Heard, epoch uint64) Step {
-	if s.gathers() && len(s.List.Servers) > 0 && s.late(round) {
-		return Step{Do: Renew} // and then it joins that cell
+	if s.foundsByExpect() && len(s.List.Servers) > 0 && s.seesOtherRunningCell(round) {
+		return Step{Do: Renew} // After that, the node joins the other cell.
 	}
 	if s.Bound {
-		return s.stand(round)
+		return s.stepWhenBound(round)
 	}
-	t := s.tally(round)
+	t := s.summarizeRound(round)
 	if c := t.cells[s.cellID()]; c != nil {
 		return Step{Do: Bind, List: s.List}
 	}
 	var known []*reportedCell
 	for _, id := range slices.Sorted(maps.Keys(t.cells)) {
-		if c := t.cells[id]; s.counts(c, t) {
+		if c := t.cells[id]; s.isCredible(c, t) {
 			known = append(known, c)
 		}
 	}
 	switch {
 	case len(known) > 1:
-		return wait(t.twoCells())
+		return waitStep(t.twoCellsError())
 	case len(known) == 1:
-		return s.meet(known[0])
+		return s.stepForReportedCell(known[0])
 	case len(t.cells) > 0:
-		return wait(t.fewName(), slices.Concat(t.silent, t.mute)...)
-	case len(s.Peers) == 0 && len(s.Join) > 0 && !s.gathers():
-		return Step{Do: Ask, Addrs: s.Join} // members of an old release do not tell that they are in a cell
+		return waitStep(t.tooFewReportsError(), slices.Concat(t.peerErrors, t.joinErrors)...)
+	case len(s.Peers) == 0 && len(s.Join) > 0 && !s.foundsByExpect():
+		return Step{Do: Ask, Addrs: s.Join} // Members of an old release do not report their cell.
 	case s.JoinOnly:
-		return wait(fmt.Errorf("%w: this node has no state and was opened with JoinOnly, so it waits until a cell takes it in; if its disk is not mounted, mount it; if the disks of all members are lost, restore a backup; only if there was never a cell, open it without JoinOnly", fault.ErrNoLeader), slices.Concat(t.silent, t.mute)...)
-	case s.gathers():
-		return s.gather(t, epoch)
+		why := fmt.Errorf("%w: this node has no state and was opened with JoinOnly, "+
+			"so it waits until a cell takes it in; if its disk is not mounted, mount it; "+
+			"if the disks of all members are lost, restore a backup; "+
+			"only if there was never a cell, open it without JoinOnly", fault.ErrNoLeader)
+		return waitStep(why, slices.Concat(t.peerErrors, t.joinErrors)...)
+	case s.foundsByExpect():
+		return s.foundWithExpect(t, epoch)
 	}
-	return s.found(t, epoch)
+	return s.foundWithPeers(t, epoch)
 }
 
-// late reports whether another cell runs than that of the list which the node has saved.
-func (s Seeker) late(round map[string]Heard) bool {
+// seesOtherRunningCell reports whether a node in the round runs in a cell other than the cell of
+// this node's saved list.
+func (s Seeker) seesOtherRunningCell(round map[string]Heard) bool {
 	own := s.cellID()
 	for _, h := range round {
 		if h.Err == nil && h.Cell == s.Cell && h.CellID != "" && h.CellID != own {
@@ -137,154 +150,171 @@ func (s Seeker) late(round map[string]Heard) bool {
 	return false
 }
 
-// wait says why a node waits, and who is silent.
-func wait(why error, silent ...error) Step {
+// waitStep returns a Wait step with the given reason, followed by the errors of the silent
+// addresses.
+func waitStep(why error, silent ...error) Step {
 	if len(silent) > 0 {
 		why = fmt.Errorf("%w: %w", why, errors.Join(silent...))
 	}
 	return Step{Why: why}
 }
 
-// meet is the step of a node that knows of one cell.
-func (s Seeker) meet(c *reportedCell) Step {
-	in := c.list != nil && has(*c.list, s.Server)
+// stepForReportedCell returns the step of a node that has learned of exactly one credible cell.
+func (s Seeker) stepForReportedCell(c *reportedCell) Step {
+	listed := c.list != nil && listHasServer(*c.list, s.Server)
 	switch {
-	case len(s.List.Servers) > 0 && (in || c.list == nil):
-		return Step{Do: Renew} // it may have been counted for that list, or for its own
-	case in:
-		return Step{Do: Bind, List: *c.list} // the founder has a release that does not wait for the others
+	case len(s.List.Servers) > 0 && (listed || c.list == nil):
+		return Step{Do: Renew} // This disk may have been counted for the cell's list, or its own.
+	case listed:
+		// The founder has an older release, which does not wait for the others to save the list.
+		return Step{Do: Bind, List: *c.list}
 	}
 	return Step{Do: Ask, Cell: c.id, Addrs: c.addrs}
 }
 
-// gather is the step of a node that founds with all who are there, when nobody is in a cell.
-func (s Seeker) gather(t *tally, epoch uint64) Step {
-	addrs := map[string]string{s.ID: t.own}
+// foundWithExpect returns the step of a node with Expect when no node is in a cell yet. The
+// founders are the nodes that answer.
+func (s Seeker) foundWithExpect(t *roundSummary, epoch uint64) Step {
+	addrs := map[string]string{s.ID: t.ownAddr}
 	for id, h := range t.fresh {
-		addrs[id] = h.at
+		addrs[id] = h.addr
 	}
-	there := slices.Sorted(maps.Keys(addrs))
-	ids := there[:min(len(there), rule.VotersMax)]
+	present := slices.Sorted(maps.Keys(addrs))
+	ids := present[:min(len(present), rule.VotersMax)]
 	switch {
-	case len(t.mute) > 0:
-		return wait(errors.New("all who are named must answer once to found the cell, for they may be in one"), t.mute...)
-	case t.own == "":
-		return wait(fmt.Errorf("%w: none of the addresses of Join leads to this node yet", fault.ErrNoLeader))
-	case len(there) < s.Expect:
-		return wait(fmt.Errorf("%w: %d of %d expected nodes are there: %s", fault.ErrNoLeader, len(there), s.Expect, strings.Join(there, ", ")))
+	case len(t.joinErrors) > 0:
+		why := errors.New("all who are named must answer once to found the cell, for they may be in one")
+		return waitStep(why, t.joinErrors...)
+	case t.ownAddr == "":
+		return waitStep(fmt.Errorf("%w: none of the addresses of Join leads to this node yet", fault.ErrNoLeader))
+	case len(present) < s.Expect:
+		return waitStep(fmt.Errorf("%w: %d of %d expected nodes are there: %s",
+			fault.ErrNoLeader, len(present), s.Expect, strings.Join(present, ", ")))
 	case !slices.Contains(ids, s.ID):
-		return wait(fmt.Errorf("%w: %s found the cell, and then take this node in", fault.ErrNoLeader, strings.Join(ids, ", ")))
+		return waitStep(fmt.Errorf("%w: %s found the cell, and then take this node in",
+			fault.ErrNoLeader, strings.Join(ids, ", ")))
 	}
-	return s.agree(t, epoch, ids, addrs)
+	return s.agreeOnList(t, epoch, ids, addrs)
 }
 
-// found is the step of a node that founds with Peers, when nobody is in a cell.
-func (s Seeker) found(t *tally, epoch uint64) Step {
+// foundWithPeers returns the step of a node with Peers when no node is in a cell yet.
+func (s Seeker) foundWithPeers(t *roundSummary, epoch uint64) Step {
 	ids := slices.Sorted(maps.Keys(s.Peers))
-	// When all of several Peers are in no cell, there is none that lives without the addresses of Join. One node alone cannot tell.
-	silent := t.silent
+	// If there are several Peers and none is in a cell, no cell can be running, so the addresses of
+	// Join need not answer. A single peer cannot conclude that.
+	silent := t.peerErrors
 	if len(ids) < 2 {
-		silent = t.mute
+		silent = t.joinErrors
 	}
 	switch {
 	case !slices.Contains(ids, s.ID):
-		return wait(fmt.Errorf("%w: %s is not in Peers, so it waits until they have founded the cell and take it in", fault.ErrNoLeader, s.ID), slices.Concat(t.silent, t.mute)...)
+		why := fmt.Errorf("%w: %s is not in Peers, so it waits until they have founded the cell and take it in",
+			fault.ErrNoLeader, s.ID)
+		return waitStep(why, slices.Concat(t.peerErrors, t.joinErrors)...)
 	case len(silent) > 0:
-		return wait(errors.New("all of Peers must be up once to found the cell"), silent...)
+		return waitStep(errors.New("all of Peers must be up once to found the cell"), silent...)
 	}
-	return s.agree(t, epoch, ids, s.Peers)
+	return s.agreeOnList(t, epoch, ids, s.Peers)
 }
 
-// agree is a founder's step towards a list that all founders save. ids are theirs, sorted: the first one writes the list, and the others
-// take it from there.
-func (s Seeker) agree(t *tally, epoch uint64, ids []string, addrs map[string]string) Step {
+// agreeOnList returns a founder's next step towards a founding list that all founders have saved.
+// ids are the founders' IDs, sorted. The first founder writes the list, and the others copy it.
+func (s Seeker) agreeOnList(t *roundSummary, epoch uint64, ids []string, addrs map[string]string) Step {
 	if s.ID != ids[0] {
 		l := t.fresh[ids[0]].Holds
-		if l != nil && l.Epoch > s.List.Epoch && has(*l, s.Server) {
+		if l != nil && l.Epoch > s.List.Epoch && listHasServer(*l, s.Server) {
 			return Step{Do: Save, List: *l}
 		}
-		return wait(fmt.Errorf("waiting for %s, which has the smallest ID, to found the cell", ids[0]))
+		return waitStep(fmt.Errorf("waiting for %s, which has the smallest ID, to found the cell", ids[0]))
 	}
 	clocks := []uint64{epoch}
-	list := storage.Founding{Servers: []raft.Server{{Suffrage: raft.Voter, ID: s.Server, Address: raft.ServerAddress(addrs[s.ID])}}}
+	voter := func(id string, server raft.ServerID) raft.Server {
+		return raft.Server{Suffrage: raft.Voter, ID: server, Address: raft.ServerAddress(addrs[id])}
+	}
+	list := storage.Founding{Servers: []raft.Server{voter(s.ID, s.Server)}}
 	stale := false
-	var slow []string // to take the list
+	var pending []string // founders that have not saved the list yet
 	for _, id := range ids[1:] {
 		a := t.fresh[id]
 		if a.Clock > 0 {
 			clocks = append(clocks, a.Clock)
 		}
-		list.Servers = append(list.Servers, raft.Server{Suffrage: raft.Voter, ID: a.Server, Address: raft.ServerAddress(addrs[id])})
+		list.Servers = append(list.Servers, voter(id, a.Server))
 		switch {
-		case a.Holds == nil && !a.Confirms: // a release that takes a list when somebody runs by it
+		case a.Holds == nil && !a.Confirms: // An older release takes a list only from a running node.
 		case a.Holds == nil:
-			slow = append(slow, id)
-		case !same(*a.Holds, s.List):
-			slow = append(slow, id)
+			pending = append(pending, id)
+		case !isSameList(*a.Holds, s.List):
+			pending = append(pending, id)
 			stale = stale || a.Holds.Epoch >= s.List.Epoch
 			list.Epoch = max(list.Epoch, a.Holds.Epoch+1)
 		}
 	}
-	list.Epoch = max(list.Epoch, s.List.Epoch+1, latest(clocks))
+	list.Epoch = max(list.Epoch, s.List.Epoch+1, epochFromClocks(clocks))
 	slices.SortFunc(list.Servers, func(a, b raft.Server) int { return strings.Compare(string(a.ID), string(b.ID)) })
 	switch {
-	case stale || !sameServers(list, s.List):
+	case stale || !hasSameServers(list, s.List):
 		return Step{Do: Save, List: list}
-	case len(slow) == 0:
+	case len(pending) == 0:
 		return Step{Do: Bind, List: s.List}
 	}
-	return wait(fmt.Errorf("waiting for %s to take the founding list", strings.Join(slow, ", ")))
+	return waitStep(fmt.Errorf("waiting for %s to take the founding list", strings.Join(pending, ", ")))
 }
 
-// clockMost is how far a founder's clock may be ahead of most founders' and still count: a day, in milliseconds.
-const clockMost = 24 * 60 * 60 * 1000
+// maxClockLeadMillis is how far a founder's clock may be ahead of the founders' median and still
+// count for the epoch: one day.
+const maxClockLeadMillis = 24 * 60 * 60 * 1000
 
-// latest is the epoch of a cell whose founders have these clocks. The furthest ahead counts, because resources refuse the sequencers of
-// a smaller epoch than they have seen, and the founder's own clock may be behind. One that is far ahead of most is wrong: if it counted,
-// the cell that comes after this one could not have a greater epoch.
-func latest(clocks []uint64) (epoch uint64) {
+// epochFromClocks returns the epoch of a new cell from its founders' clocks. It takes the latest
+// clock, because resources refuse sequencers with a smaller epoch than they have seen, and the
+// first founder's own clock may be behind. It ignores a clock that is far ahead of the median: with
+// such an epoch, the next cell could not get a greater one.
+func epochFromClocks(clocks []uint64) (epoch uint64) {
 	slices.Sort(clocks)
-	most := clocks[len(clocks)/2]
+	median := clocks[len(clocks)/2]
 	for _, c := range clocks {
-		if c <= most || c-most <= clockMost {
+		if c <= median || c-median <= maxClockLeadMillis {
 			epoch = c
 		}
 	}
 	return epoch
 }
 
-// stand is the step of a node that is bound to a list: it runs raft when most of the list do, and begins as a new disk when so many
-// are elsewhere that this can never be.
-func (s Seeker) stand(round map[string]Heard) Step {
+// stepWhenBound returns the step of a node that is bound to a founding list. The node starts raft
+// when enough founders are bound to the list. It takes a new incarnation when so many founders are
+// gone that this can never happen.
+func (s Seeker) stepWhenBound(round map[string]Heard) Step {
 	own := s.cellID()
-	t := s.tally(round)
-	here, gone := 1, 0
+	t := s.summarizeRound(round)
+	bound, gone := 1, 0
 	var missing []string
 	for _, server := range s.List.Servers {
 		if server.ID == s.Server {
 			continue
 		}
-		runs, lost := false, s.gathers() && s.gone(server.ID, round)
+		runs, lost := false, s.foundsByExpect() && s.isServerGone(server.ID, round)
 		for _, h := range round {
 			if h.Err != nil || h.Cell != s.Cell || transport.NodeID(h.Server) != transport.NodeID(server.ID) {
 				continue
 			}
-			cell, same := cellOf(h.FoundAnswer), h.Server == server.ID
+			cell, same := cellIDOf(h.FoundAnswer), h.Server == server.ID
 			runs = runs || same && cell == own
 			switch {
 			case cell == own:
-			case cell == "" && same: // it takes newer lists only
+			case cell == "" && same: // The founder saves only newer lists, so it never returns to this one.
 				lost = lost || h.Holds != nil && h.Holds.Epoch > s.List.Epoch
 			case cell == "" || same:
 				lost = true
-			default: // another disk of this ID in another cell proves nothing if the address may have passed to a stranger
+			default:
+				// Another disk with this ID is in another cell. That counts only if the cell is
+				// credible, because the address may have passed to an unrelated node.
 				c := t.cells[cell]
-				lost = lost || c != nil && s.counts(c, t)
+				lost = lost || c != nil && s.isCredible(c, t)
 			}
 		}
 		switch {
 		case runs:
-			here++
+			bound++
 		case lost:
 			gone++
 		default:
@@ -292,32 +322,37 @@ func (s Seeker) stand(round map[string]Heard) Step {
 		}
 	}
 	for _, h := range round {
-		if h.Err == nil && h.Cell == s.Cell && h.CellID == own { // raft runs there, so most of the list did
+		// If raft runs at one founder, enough founders are bound.
+		if h.Err == nil && h.Cell == s.Cell && h.CellID == own {
 			return Step{Do: Run, List: s.List}
 		}
 	}
-	// Lists of Peers are all made of the same nodes, so two majorities share one. Lists of who was there may have few nodes in common.
+	// With Peers all lists have the same nodes, so two majorities overlap. With Expect two lists
+	// may have few nodes in common, so all founders must be bound.
 	n := len(s.List.Servers)
 	need := n/2 + 1
-	if s.gathers() {
+	if s.foundsByExpect() {
 		need = n
 	}
 	switch {
-	case here >= need:
+	case bound >= need:
 		return Step{Do: Run, List: s.List}
 	case n-gone < need:
 		return Step{Do: Renew}
 	}
 	cure := "; start them"
-	if s.gathers() {
+	if s.foundsByExpect() {
 		cure = ", or until their addresses have left the name"
 	}
-	return wait(fmt.Errorf("%w: the cell is founded, and waits for %s%s", fault.ErrNoQuorum, strings.Join(missing, ", "), cure), t.mute...)
+	why := fmt.Errorf("%w: the cell is founded, and waits for %s%s",
+		fault.ErrNoQuorum, strings.Join(missing, ", "), cure)
+	return waitStep(why, t.joinErrors...)
 }
 
-// gone reports whether a server has ended for good, as one without a disk does: everybody who is named answers, and nobody is that
-// server. Who is named and silent may be any of those that are missed, and live on behind a cut.
-func (s Seeker) gone(id raft.ServerID, round map[string]Heard) bool {
+// isServerGone reports whether a server without a disk has ended for good: all addresses of Join
+// answer, and none is that server. A silent address may be the missing server, which may still run
+// behind a partition.
+func (s Seeker) isServerGone(id raft.ServerID, round map[string]Heard) bool {
 	for _, addr := range s.Join {
 		if h, ok := round[addr]; !ok || h.Err != nil {
 			return false
@@ -331,18 +366,21 @@ func (s Seeker) gone(id raft.ServerID, round map[string]Heard) bool {
 	return true
 }
 
-// majorityGone is asked of a node that runs raft, has no disk, and has missed its cell's leader for long. List are the voters of the
-// cell, Join is who was named lately, and named who is named now. It reports whether so many voters have ended that there can never be a
-// majority: they are gone, or another process has their ID.
-func (s Seeker) majorityGone(named []string, round map[string]Heard) bool {
-	if !slices.ContainsFunc(named, func(addr string) bool { h := round[addr]; return h.Err == nil && h.Server == s.Server }) {
-		return false // names that do not tell of this node need not tell of others who live
+// isMajorityGone reports whether so many voters have ended that the cell can never have a majority
+// again. A voter has ended if it is gone, or if another process has its ID. The caller is a running
+// node without a disk that has had no leader for a long time. s.List has the cell's voters, s.Join
+// the addresses that DNS returned recently, and named those that it returns now.
+func (s Seeker) isMajorityGone(named []string, round map[string]Heard) bool {
+	isSelf := func(addr string) bool { return round[addr].Err == nil && round[addr].Server == s.Server }
+	if !slices.ContainsFunc(named, isSelf) {
+		return false // If DNS omits this node, it may omit other live nodes too.
 	}
 	ended := 0
 	for _, server := range s.List.Servers {
-		over := s.gone(server.ID, round)
+		over := s.isServerGone(server.ID, round)
 		for _, h := range round {
-			over = over || h.Err == nil && h.Cell == s.Cell && h.Diskless && h.Server != server.ID && h.ID == transport.NodeID(server.ID)
+			sameID := h.Err == nil && h.Cell == s.Cell && h.ID == transport.NodeID(server.ID)
+			over = over || sameID && h.Diskless && h.Server != server.ID
 		}
 		if over && server.ID != s.Server {
 			ended++
@@ -351,41 +389,44 @@ func (s Seeker) majorityGone(named []string, round map[string]Heard) bool {
 	return 2*ended >= len(s.List.Servers)
 }
 
-// laterCell is asked of a node that runs raft and has no disk. Two groups that were not told of each other may have founded two cells,
-// and each has its leader. Resources side with the later one, so the members of the earlier one are to end. It gives the address at
-// which a member of a later one is; "" = nobody told of any.
-func (s Seeker) laterCell(cell string, epoch uint64, round map[string]Heard) (addr string) {
+// findLaterCell returns the address of a member of a later cell with the same name, or "" if the
+// round shows none. The caller is a running node without a disk. Two groups that did not know of
+// each other may have founded two cells, each with a leader. Resources prefer the later cell, so
+// the members of the earlier cell must stop.
+func (s Seeker) findLaterCell(cell string, epoch uint64, round map[string]Heard) (addr string) {
 	for _, addr := range s.Join {
 		h, ok := round[addr]
-		if ok && h.Err == nil && h.Cell == s.Cell && h.Led && h.CellID != cell && (h.Epoch > epoch || h.Epoch == epoch && h.CellID > cell) {
+		later := h.Epoch > epoch || h.Epoch == epoch && h.CellID > cell
+		if ok && h.Err == nil && h.Cell == s.Cell && h.Led && h.CellID != cell && later {
 			return addr
 		}
 	}
 	return ""
 }
 
-// tally is a round, sorted.
-type tally struct {
-	asked  int                      // addresses of others
-	cells  map[string]*reportedCell // by cell ID
-	fresh  map[string]Heard         // by ID: Peers that are in no cell
-	silent []error                  // of the other Peers
-	mute   []error                  // at the addresses of Join
-	own    string                   // the address of Join that leads to this node
+// roundSummary sorts the results of one round of polling into cells, fresh nodes and errors.
+type roundSummary struct {
+	askedCount int                      // how many addresses of other nodes were polled
+	cells      map[string]*reportedCell // by cell ID
+	fresh      map[string]Heard         // possible founders that are in no cell, by node ID
+	peerErrors []error                  // why other Peers gave no usable answer
+	joinErrors []error                  // why addresses of Join gave no usable answer
+	ownAddr    string                   // the address of Join that leads to this node
 }
 
-// reportedCell is a cell that somebody named.
+// reportedCell is a cell that at least one polled node says it belongs to.
 type reportedCell struct {
 	id    string
-	addrs []string // who named it
+	addrs []string // the addresses of the nodes that reported the cell
 	disks []raft.ServerID
-	list  *storage.Founding // its founding list; nil: nobody told it
-	// One of Peers, at its address, began the cell alone: it was recovered or restored, or was there before the others.
-	single bool
+	list  *storage.Founding // the cell's founding list; nil if no node sent it
+	// foundedAlone is true if one of Peers, at its own address, started the cell alone. That node
+	// was recovered or restored, or ran before the others.
+	foundedAlone bool
 }
 
-func (s Seeker) tally(round map[string]Heard) *tally {
-	t := &tally{cells: make(map[string]*reportedCell), fresh: make(map[string]Heard)}
+func (s Seeker) summarizeRound(round map[string]Heard) *roundSummary {
+	t := &roundSummary{cells: make(map[string]*reportedCell), fresh: make(map[string]Heard)}
 	ids := make(map[string]string) // by address
 	for id, addr := range s.Peers {
 		ids[addr] = id
@@ -397,12 +438,12 @@ func (s Seeker) tally(round map[string]Heard) *tally {
 		}
 		id := ids[addr]
 		if h.Err == nil && h.Server == s.Server && id == "" {
-			t.own = cmp.Or(t.own, addr)
-			continue // one of Join leads to this node
+			t.ownAddr = cmp.Or(t.ownAddr, addr)
+			continue // This address of Join leads to this node.
 		}
-		t.asked++
+		t.askedCount++
 		if h.Err == nil && h.Cell == s.Cell {
-			if cell := cellOf(h.FoundAnswer); cell != "" {
+			if cell := cellIDOf(h.FoundAnswer); cell != "" {
 				c := t.cells[cell]
 				if c == nil {
 					c = &reportedCell{id: cell}
@@ -412,88 +453,100 @@ func (s Seeker) tally(round map[string]Heard) *tally {
 				if c.list == nil {
 					c.list = h.Founded
 				}
-				c.single = c.single || id != "" && h.ID == id && h.Founded != nil && len(h.Founded.Servers) == 1 && has(*h.Founded, h.Server)
+				soleFounder := h.Founded != nil && len(h.Founded.Servers) == 1 && listHasServer(*h.Founded, h.Server)
+				c.foundedAlone = c.foundedAlone || id != "" && h.ID == id && soleFounder
 				continue
 			}
 		}
 		err := h.Err
 		if err == nil {
-			err = s.suits(id, h.FoundAnswer)
+			err = s.checkFreshAnswer(id, h.FoundAnswer)
 		}
 		switch {
 		case err != nil && id != "":
-			t.silent = append(t.silent, fmt.Errorf("peer %s at %s: %w", id, addr, err))
+			t.peerErrors = append(t.peerErrors, fmt.Errorf("peer %s at %s: %w", id, addr, err))
 		case err != nil:
-			t.mute = append(t.mute, fmt.Errorf("%s: %w", addr, err))
+			t.joinErrors = append(t.joinErrors, fmt.Errorf("%s: %w", addr, err))
 		case id != "":
 			t.fresh[id] = h
-		case !s.gathers() || h.Cell != s.Cell || h.Expect == 0 || h.JoinOnly: // it founds nothing with this node
+		case !s.foundsByExpect() || h.Cell != s.Cell || h.Expect == 0 || h.JoinOnly:
+			// The other node founds no cell together with this one.
 		case t.fresh[h.ID].ID == "" && h.ID != s.ID:
-			h.at = addr
+			h.addr = addr
 			t.fresh[h.ID] = h
-		case t.fresh[h.ID].Server != h.Server: // else he has two addresses
-			t.mute = append(t.mute, fmt.Errorf("%w: %s: another node calls itself %s, too; give each its own ID", fault.ErrWrongCell, addr, h.ID))
+		case t.fresh[h.ID].Server != h.Server: // With equal server ids, one node has two addresses.
+			t.joinErrors = append(t.joinErrors, fmt.Errorf("%w: %s: another node calls itself %s, too; give each its own ID",
+				fault.ErrWrongCell, addr, h.ID))
 		}
 	}
 	return t
 }
 
-// counts reports whether a cell that does not run by this node's list is one to believe in: a single address may have passed to a
-// node of another cell with the same name. One that does not count is as good as silence, so nobody founds beside it.
-func (s Seeker) counts(c *reportedCell, t *tally) bool {
+// isCredible reports whether this node should believe in a reported cell that was not founded with
+// its own list. A single address may have passed to a node of another cell with the same name. A
+// cell that is not credible counts as silence, so no cell is founded beside it.
+func (s Seeker) isCredible(c *reportedCell, t *roundSummary) bool {
 	if len(s.Peers) == 0 {
-		return true // Join alone: whoever answers, as long as all name the same
+		return true // With Join alone, any report counts, as long as all name the same cell.
 	}
-	return 2*len(c.addrs) > t.asked || len(s.List.Servers) == 0 && c.list != nil && has(*c.list, s.Server) ||
-		slices.ContainsFunc(c.disks, func(id raft.ServerID) bool { return has(s.List, id) }) ||
-		c.single && len(t.cells) == 1 && len(t.silent) == 0
+	return 2*len(c.addrs) > t.askedCount ||
+		len(s.List.Servers) == 0 && c.list != nil && listHasServer(*c.list, s.Server) ||
+		slices.ContainsFunc(c.disks, func(id raft.ServerID) bool { return listHasServer(s.List, id) }) ||
+		c.foundedAlone && len(t.cells) == 1 && len(t.peerErrors) == 0
 }
 
-// suits checks that an answer from somebody who is in no cell is that of the peer that should be id, if there should be one, and
-// that it wants the same cell.
-func (s Seeker) suits(id string, a leadership.FoundAnswer) error {
+// checkFreshAnswer checks the answer of a node that is in no cell. The node must have the expected
+// ID, unless id is "", and options for the same cell as this node.
+func (s Seeker) checkFreshAnswer(id string, a leadership.FoundAnswer) error {
 	peers := slices.Sorted(maps.Keys(s.Peers))
 	switch {
-	case a.Cell != s.Cell && s.gathers():
-		return nil // of another cell, at a name that both have
-	case a.Expect > 0 && a.Expect != s.Expect && s.gathers():
-		return fmt.Errorf("%w: it expects %d nodes, not %d; Expect must be equal on every node", fault.ErrBadOptions, a.Expect, s.Expect)
+	case a.Cell != s.Cell && s.foundsByExpect():
+		return nil // The node belongs to another cell that shares the DNS name.
+	case a.Expect > 0 && a.Expect != s.Expect && s.foundsByExpect():
+		return fmt.Errorf("%w: it expects %d nodes, not %d; Expect must be equal on every node",
+			fault.ErrBadOptions, a.Expect, s.Expect)
 	case a.Cell != s.Cell:
-		return fmt.Errorf("%w: it belongs to cell %q, not %q; check Options.Cell, Peers and Join", fault.ErrWrongCell, a.Cell, s.Cell)
+		return fmt.Errorf("%w: it belongs to cell %q, not %q; check Options.Cell, Peers and Join",
+			fault.ErrWrongCell, a.Cell, s.Cell)
 	case id != "" && a.ID != id:
 		return fmt.Errorf("%w: node %q answers there; check Options.Peers", fault.ErrWrongCell, a.ID)
 	case transport.NodeID(a.Server) != a.ID:
 		return fmt.Errorf("%w: server %q calls itself %q", wire.ErrMessage, a.Server, a.ID)
 	case !slices.Equal(a.Peers, peers) && (id != "" || len(a.Peers) > 0):
-		return fmt.Errorf("%w: its Peers are %q, ours %q; Peers must be equal on every node", fault.ErrBadOptions, a.Peers, peers)
+		return fmt.Errorf("%w: its Peers are %q, ours %q; Peers must be equal on every node",
+			fault.ErrBadOptions, a.Peers, peers)
 	case id != "" && a.JoinOnly && !s.JoinOnly:
 		return fmt.Errorf("%w: it was opened with JoinOnly, and founds no cell", fault.ErrBadOptions)
 	}
 	return nil
 }
 
-// twoCells names them all: to be taken in is for ever, so while two answer the node asks neither.
-func (t *tally) twoCells() error {
+// twoCellsError returns an error that lists all reported cells. Joining is permanent, so a node
+// joins no cell while two answer.
+func (t *roundSummary) twoCellsError() error {
 	var list []string
 	for _, id := range slices.Sorted(maps.Keys(t.cells)) {
 		list = append(list, fmt.Sprintf("%s is in cell %s", strings.Join(t.cells[id].addrs, ", "), id))
 	}
-	return fmt.Errorf("%w: the addresses of Peers and Join lead to %d cells: %s; take out those of the other cell", fault.ErrWrongCell, len(t.cells), strings.Join(list, "; "))
+	return fmt.Errorf("%w: the addresses of Peers and Join lead to %d cells: %s; take out those of the other cell",
+		fault.ErrWrongCell, len(t.cells), strings.Join(list, "; "))
 }
 
-// fewName says why a cell that answers is not believed in.
-func (t *tally) fewName() error {
+// tooFewReportsError explains why the node does not believe in a reported cell.
+func (t *roundSummary) tooFewReportsError() error {
 	if len(t.cells) > 1 {
-		return t.twoCells()
+		return t.twoCellsError()
 	}
 	for _, c := range t.cells {
-		return fmt.Errorf("%w: only %s of %d addresses is in a cell, %s, and might be a stranger to the others; start those, or take addresses that are gone out of Peers and Join",
-			fault.ErrNoQuorum, strings.Join(c.addrs, ", "), t.asked, c.id)
+		return fmt.Errorf("%w: only %s of %d addresses is in a cell, %s, and might be a stranger to the others; "+
+			"start those, or take addresses that are gone out of Peers and Join",
+			fault.ErrNoQuorum, strings.Join(c.addrs, ", "), t.askedCount, c.id)
 	}
 	return nil
 }
 
-// cellID names the cell that runs by the list which the node has saved.
+// cellID returns the hexadecimal id of the cell with this node's saved founding list, or "none"
+// without a list.
 func (s Seeker) cellID() string {
 	if len(s.List.Servers) == 0 {
 		return "none"
@@ -502,39 +555,44 @@ func (s Seeker) cellID() string {
 	return hex.EncodeToString(id[:])
 }
 
-func has(l storage.Founding, id raft.ServerID) bool {
+func listHasServer(l storage.Founding, id raft.ServerID) bool {
 	return slices.ContainsFunc(l.Servers, func(s raft.Server) bool { return s.ID == id })
 }
 
-func same(a, b storage.Founding) bool { return a.Epoch == b.Epoch && sameServers(a, b) }
+func isSameList(a, b storage.Founding) bool { return a.Epoch == b.Epoch && hasSameServers(a, b) }
 
-// sameServers goes by disks: addresses may differ.
-func sameServers(a, b storage.Founding) bool {
+// hasSameServers reports whether two founding lists have the same server ids. Their addresses may
+// differ.
+func hasSameServers(a, b storage.Founding) bool {
 	return slices.EqualFunc(a.Servers, b.Servers, func(a, b raft.Server) bool { return a.ID == b.ID })
 }
 
-// cellOf names the cell that a node is in, "" if it does not tell.
-func cellOf(a leadership.FoundAnswer) string {
-	if a.CellID == "" && a.Founded != nil { // a release that does not tell it
+// cellIDOf returns the hexadecimal id of the cell that the answering node is in, or "" if it names
+// none.
+func cellIDOf(a leadership.FoundAnswer) string {
+	if a.CellID == "" && a.Founded != nil { // An older release sends only the founding list.
 		id := CellID(a.Cell, *a.Founded)
 		return hex.EncodeToString(id[:])
 	}
 	return a.CellID
 }
 
-// standing is how a node stands in its cell, as far as it can tell by itself.
-type standing struct {
-	listed bool // raft's latest configuration has it
-	votes  bool // with a vote
-	wants  bool // it has no disk, or it was taken in to get a vote and has not had one yet
-	led    bool // it leads, or has heard from the leader lately
-	home   bool // the address recorded for it is the one at which it is
-	called bool // somebody whom it does not know wants to speak raft to it
+// membershipStatus is what a node knows about its own membership without asking the leader.
+type membershipStatus struct {
+	isMember          bool // raft's latest configuration has this node
+	isVoter           bool // raft's latest configuration gives this node a vote
+	wantsVote         bool // this node has no disk, or joined to get a vote and has not had one yet
+	hasLeader         bool // this node leads, or has heard from the leader recently
+	atRecordedAddr    bool // the configuration has this node's current address
+	unknownPeerCalled bool // a node outside the configuration has opened a stream to this node
 }
 
-// known reports whether the node knows how it stands. Else it asks the cell leader: its own log may be older than its
-// membership, or newer than what is committed.
-func (s standing) known() bool { return s.listed && s.led && s.home && !s.called }
+// isSettled reports whether the node can rely on its own view of its membership. If not, it asks
+// the cell leader, because its own log may be older than its membership, or newer than what is
+// committed.
+func (s membershipStatus) isSettled() bool {
+	return s.isMember && s.hasLeader && s.atRecordedAddr && !s.unknownPeerCalled
+}
 
-// begs reports whether the node is to ask for its vote.
-func (s standing) begs() bool { return s.listed && !s.votes && s.wants }
+// shouldRequestVote reports whether the node should ask the leader to make it a voter.
+func (s membershipStatus) shouldRequestVote() bool { return s.isMember && !s.isVoter && s.wantsVote }

@@ -12,54 +12,70 @@ import (
 	"github.com/chubbygo/chubby/internal/storage"
 )
 
-// rivalsEvery is the time between two looks for a cell beside this node's own.
-const rivalsEvery = 30 * time.Second
+// rivalCellCheckInterval is the time between two checks for a second cell with the same name, while
+// this node's cell has a leader.
+const rivalCellCheckInterval = 30 * time.Second
 
-// survey looks around for a node with Expect until it stops. While no leader speaks to it the names are looked up again and again: the
-// others may be elsewhere, or gone. A node without a disk also ends when its cell has no future, so that its process can begin in
-// another one: Seeker.laterCell and Seeker.majorityGone say when.
-func (r *Registrar) survey() {
-	ledAt, looked := time.Now(), time.Now()
-	for r.c.Life.Pause(r.c.Life.Life(), time.Second) == nil {
-		every := IntervalMax
-		if r.inContact() {
-			ledAt, every = time.Now(), rivalsEvery
+// watchJoinAddrs looks up the names in Join periodically, until the node stops. It runs only with
+// Expect. While the node has no leader it looks more often, because the others may have moved or
+// ended. It also stops a node without a disk whose cell cannot continue, so that the next process
+// can enter another cell; see Seeker.findLaterCell and Seeker.isMajorityGone.
+func (r *Registrar) watchJoinAddrs() {
+	leaderSeenAt, lastLookup := time.Now(), time.Now()
+	for r.config.Life.Pause(r.config.Life.Life(), time.Second) == nil {
+		interval := IntervalMax
+		if r.hasLeaderContact() {
+			leaderSeenAt, interval = time.Now(), rivalCellCheckInterval
 			r.setObstacle(nil)
 		}
-		if time.Since(looked) < every {
+		if time.Since(lastLookup) < interval {
 			continue
 		}
-		r.resolver.look(r.answerTime())
-		looked = time.Now()
-		if !r.c.Diskless {
+		r.resolver.refresh(r.answerTimeout())
+		lastLookup = time.Now()
+		if !r.config.Diskless {
 			continue
 		}
-		if err := r.future(ledAt); err != nil {
-			r.c.Life.Fail(err)
+		if err := r.checkCellViable(leaderSeenAt); err != nil {
+			r.config.Life.Fail(err)
 			return
 		}
 	}
 }
 
-// future asks around whether this node's cell has any, and tells why not. ledAt is when a leader spoke to the node last.
-func (r *Registrar) future(ledAt time.Time) error {
+// checkCellViable polls the other nodes. It returns an error if a later cell exists, or if this
+// node's cell has lost its majority for good. leaderSeenAt is when the node last had contact with a
+// leader.
+func (r *Registrar) checkCellViable(leaderSeenAt time.Time) error {
 	voters := r.cell.Configuration().Servers
 	if len(voters) == 0 {
-		voters = r.named()
+		voters = r.namedMembers()
 	}
 	voters = slices.DeleteFunc(slices.Clone(voters), func(s raft.Server) bool { return s.Suffrage != raft.Voter })
-	lately, all := r.resolver.lately()
-	s := Seeker{Cell: r.c.Cell, ID: r.c.ID, Server: r.server(), Join: lately, Expect: r.c.Expect, List: storage.Founding{Servers: voters}, Bound: true}
-	round := r.hear(s)
+	recent, complete := r.resolver.recentAddrs()
+	s := Seeker{
+		Cell:   r.config.Cell,
+		ID:     r.config.ID,
+		Server: r.serverID(),
+		Join:   recent,
+		Expect: r.config.Expect,
+		List:   storage.Founding{Servers: voters},
+		Bound:  true,
+	}
+	round := r.pollAddrs(s)
 	id := r.net.CellID()
-	if addr := s.laterCell(hex.EncodeToString(id[:]), r.disk.Identity().Epoch, round); addr != "" {
-		return fault.Passing{Err: fmt.Errorf("%w: %s is in a cell of the same name that began later, so this one ends; start the process again, and it joins the other", fault.ErrWrongCell, addr)}
+	if addr := s.findLaterCell(hex.EncodeToString(id[:]), r.disk.Identity().Epoch, round); addr != "" {
+		return fault.Passing{Err: fmt.Errorf("%w: %s is in a cell of the same name that began later, "+
+			"so this one ends; start the process again, and it joins the other", fault.ErrWrongCell, addr)}
 	}
-	if all && time.Since(ledAt) > r.c.MajorityTimeout && s.majorityGone(r.resolver.known(), round) {
-		return fmt.Errorf("%w: most members of this node's cell have ended, and kept nothing with which they could come back; start the process again: it founds a new cell with the others, or joins theirs", fault.ErrNoQuorum)
+	noLeader := time.Since(leaderSeenAt) > r.config.MajorityTimeout
+	if complete && noLeader && s.isMajorityGone(r.resolver.currentAddrs(), round) {
+		return fmt.Errorf("%w: most members of this node's cell have ended, "+
+			"and kept nothing with which they could come back; start the process again: "+
+			"it founds a new cell with the others, or joins theirs", fault.ErrNoQuorum)
 	}
-	if time.Since(ledAt) > r.c.MajorityTimeout {
-		r.setObstacle(r.silentAddresses(r.resolver.known(), round))
+	if time.Since(leaderSeenAt) > r.config.MajorityTimeout {
+		r.setObstacle(r.silentAddrsError(r.resolver.currentAddrs(), round))
 	}
 	return nil
 }

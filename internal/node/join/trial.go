@@ -11,22 +11,25 @@ import (
 // time itself, so that an election does not restart it.
 
 const (
-	// trialMax is the length of a trial, unless AutoReplace is shorter than three times this.
-	trialMax = 10 * time.Second
-	// voteHeartbeats is ample time to get a vote that is due, in heartbeat time-outs.
-	voteHeartbeats = 10
-	// voteHeartbeatsMin is the least time that this takes.
-	voteHeartbeatsMin = 3
+	// maxTrial is the length of a new process's trial, unless a third of AutoReplace is shorter.
+	maxTrial = 10 * time.Second
+	// promotionHeartbeats is ample time for a nonvoter to get a vote that is due, in heartbeat
+	// timeouts.
+	promotionHeartbeats = 10
+	// minPromotionHeartbeats is the least time in which a nonvoter can get a vote, in heartbeat
+	// timeouts.
+	minPromotionHeartbeats = 3
 )
 
-// trial is the trial of this process. The zero value is one that has ended.
+// trial is the probation period of this process after its start. The zero value is a trial that has
+// ended.
 type trial struct {
 	began  time.Time
 	length time.Duration
 
 	mu struct {
 		sync.Mutex
-		ended bool // before its time
+		ended bool // the trial was ended early
 	}
 }
 
@@ -34,10 +37,10 @@ func newTrial(c Config) *trial {
 	if !c.Diskless {
 		return new(trial)
 	}
-	return &trial{began: time.Now(), length: min(c.AutoReplace/3, trialMax)}
+	return &trial{began: time.Now(), length: min(c.AutoReplace/3, maxTrial)}
 }
 
-func (t *trial) left() time.Duration {
+func (t *trial) remaining() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.mu.ended {
@@ -53,8 +56,8 @@ func (t *trial) end() {
 }
 
 // skipIfFirstStart ends the trial of a process that began before its cell was founded: there are no
-// older replicas that the trial could protect. Epochs are milliseconds by the time of day. A cell that
-// seems to be from the future shows only that a clock is wrong.
+// older replicas that the trial could protect. Epochs are milliseconds by the time of day. A cell
+// that seems to be from the future shows only that a clock is wrong.
 func (t *trial) skipIfFirstStart(cellEpoch, nowEpoch uint64) {
 	cellAge := int64(nowEpoch - cellEpoch)
 	slack := (t.length / 5).Milliseconds()
@@ -63,15 +66,16 @@ func (t *trial) skipIfFirstStart(cellEpoch, nowEpoch uint64) {
 	}
 }
 
-// Trial gives what is left of this process's trial, 0 if it has ended or there is none.
-func (r *Registrar) Trial() time.Duration { return r.trial.left() }
+// Trial returns the remaining time of this process's trial, or 0 if it has ended or there is none.
+func (r *Registrar) Trial() time.Duration { return r.trial.remaining() }
 
-// HurryVote is called again and again by a caller that has waited for this node's vote since began,
-// and gives up at deadline. It ends the trial as late as still leaves the time for the vote. A caller
-// that allows too little time for any vote only polls, and ends no trial.
+// HurryVote is called repeatedly by a caller that has waited for this node's vote since began, and
+// gives up at deadline. It ends the trial early, at the last moment that leaves enough time to get
+// the vote. A caller that allows too little time for any vote is only polling, and ends no trial.
 func (r *Registrar) HurryVote(began, deadline time.Time) {
-	heartbeat := r.c.HeartbeatTimeout
-	if deadline.Sub(began) >= voteHeartbeatsMin*heartbeat && time.Until(deadline) <= voteHeartbeats*heartbeat {
+	heartbeat := r.config.HeartbeatTimeout
+	if deadline.Sub(began) >= minPromotionHeartbeats*heartbeat &&
+		time.Until(deadline) <= promotionHeartbeats*heartbeat {
 		r.trial.end()
 	}
 }

@@ -9,69 +9,79 @@ import (
 	"github.com/chubbygo/chubby/internal/state/watch"
 )
 
-// Entry is a log entry that is being put together. It decides for each command whether the command may be in it. Until Decided, nobody
-// may cache what the admitted commands change. It belongs to one goroutine.
+// Entry is a log entry that is being assembled. It decides for each command whether the command may
+// be in it. Until Decided is called, no client may cache the data that the admitted commands
+// change. Only one goroutine uses an Entry.
 //
 //	Term.Enter       once for each entry
-//	  Entry.Admit      for each command: it goes, waits or is refused
-//	Term.Await       of those that wait: the term resumes them
-//	Entry.Decided    the outcome is applied here, or there will be none
+//	  Entry.Admit      for each command: it is admitted, delayed or refused
+//	Term.Await       for the delayed commands: the term resumes them later
+//	Entry.Decided    when this node has applied the entry, or the entry has certainly failed
 type Entry struct {
 	term      *Term
 	limits    reachedLimits
-	untracked bool              // nobody looks at what the commands change, because nobody caches
-	writeSets []*cache.WriteSet // else: of those that are in the entry
+	untracked bool              // no client caches, so write sets are not computed
+	writeSets []*cache.WriteSet // what the admitted commands change; empty if untracked
 }
 
-// Admission shows that a term has looked at a command. It is good for one term; the zero Admission is none.
+// Admission records that a term has checked a command. It is valid only in that term. The zero
+// Admission means that no term has.
 type Admission struct {
 	term     *Term
 	writeSet *cache.WriteSet
 }
 
-// reachedLimits says which limits the cell has reached at this moment. They are the leader's to judge, before the log: the state
-// machine reads no Options. Commands in flight may overshoot them.
+// reachedLimits says which of its limits the cell has reached at this moment. The leader checks
+// limits before it appends to the log, because the state machine reads no Options. So commands in
+// flight may exceed a limit.
 type reachedLimits struct {
-	reached  bool // one of the others is
-	room     wire.Room
-	full     bool // nothing is added
-	sessions bool
-	waiters  bool
-	wide     bool // a directory can have as many entries as it may
-	locks    bool
+	anyReached   bool // at least one limit is reached
+	room         wire.Room
+	storageFull  bool // no data may be added
+	sessionsFull bool
+	waitersFull  bool
+	dirMayBeFull bool // some directory may have reached Limits.Children
+	locksFull    bool
 }
 
-func limitsOf(most *rule.Limits, root *state.State, room wire.Room) reachedLimits {
+func findReachedLimits(limits *rule.Limits, root *state.State, room wire.Room) reachedLimits {
 	counts := root.Counts()
+	bytes := counts.Bytes + root.Promised()
 	l := reachedLimits{
-		room:     room,
-		full:     counts.Entries >= most.Entries || counts.Bytes+root.Promised() >= most.TotalBytes || room != wire.RoomEnough,
-		sessions: counts.Sessions >= most.Sessions,
-		waiters:  counts.Waiters >= most.Waiters,
-		wide:     counts.Entries >= most.Children, // else no directory can have so many
-		locks:    counts.Locks >= most.Entries,    // a lock needs no entry, and as much room as one
+		room:         room,
+		storageFull:  counts.Entries >= limits.Entries || bytes >= limits.TotalBytes || room != wire.RoomEnough,
+		sessionsFull: counts.Sessions >= limits.Sessions,
+		waitersFull:  counts.Waiters >= limits.Waiters,
+		// With fewer entries in the whole cell, no directory can be full.
+		dirMayBeFull: counts.Entries >= limits.Children,
+		// A lock needs no entry, but takes as much memory as an entry.
+		locksFull: counts.Locks >= limits.Entries,
 	}
-	l.reached = l != reachedLimits{room: wire.RoomEnough}
+	l.anyReached = l != reachedLimits{room: wire.RoomEnough}
 	return l
 }
 
-// Open reports whether commands may be proposed: nothing is left of what former leaders let clients cache.
-func (t *Term) Open() bool { return t.caches.open.Load() }
+// Open reports whether commands may be proposed. That is the case when no client still caches data
+// under a former leader's lease.
+func (t *Term) Open() bool { return t.caches.acceptsCommands.Load() }
 
 // Enter begins an entry.
 func (t *Term) Enter() (e Entry) {
 	e.term = t
-	e.limits = limitsOf(&t.node.Limits, t.node.Root(), t.node.Room())
-	e.untracked = t.caches.untracked()
+	e.limits = findReachedLimits(&t.node.Limits, t.node.Root(), t.node.Room())
+	e.untracked = t.caches.beginUntracked()
 	return e
 }
 
-// Admit judges a command. had is its Admission from an earlier attempt, if it has one; from now on it has the one that is given.
-// With wait it is not in the entry: Term.Await comes next, or Admission.End. refused is 0, or says why it is not in it either.
+// Admit decides whether a command may be in the entry. had is the command's Admission from an
+// earlier attempt, if any, and now replaces it. If wait is true, the command is not in the entry,
+// and the caller must call Term.Await or Admission.End. If refused is not 0, the command is not in
+// the entry either, and refused is the reason.
 func (e *Entry) Admit(raw []byte, urgent bool, had Admission) (now Admission, wait bool, refused wire.Outcome) {
-	waited := had.term == e.term // it has begun, and need not wait again
-	if e.limits.reached {
-		if refused = e.refuse(raw, urgent); refused != 0 {
+	waited := had.term == e.term // The command has already waited for the caches in this term.
+	if e.limits.anyReached {
+		refused = e.checkLimits(raw, urgent)
+		if refused != 0 {
 			e.term.node.Refused()
 			if waited {
 				had.End()
@@ -86,7 +96,7 @@ func (e *Entry) Admit(raw []byte, urgent bool, had Admission) (now Admission, wa
 		return Admission{}, false, 0
 	default:
 		now = Admission{e.term, writeSetOf(raw)}
-		switch e.term.caches.begin(now.writeSet) {
+		switch e.term.caches.beginWrite(now.writeSet) {
 		case cache.Refuse:
 			return Admission{}, false, wire.Refused
 		case cache.Wait:
@@ -97,20 +107,22 @@ func (e *Entry) Admit(raw []byte, urgent bool, had Admission) (now Admission, wa
 	return now, false, 0
 }
 
-// Decided makes cacheable again what the entry changes. It is not called in this term for an entry whose outcome is not known.
-func (e *Entry) Decided() { e.term.caches.decided(e.untracked, e.writeSets) }
+// Decided allows clients to cache the data that the entry changes again. It must not be called in
+// this term for an entry whose outcome is unknown.
+func (e *Entry) Decided() { e.term.caches.endWrites(e.untracked, e.writeSets) }
 
-// Await says that the callers of Admit are prepared to have these commands resumed.
-func (t *Term) Await(admissions []Admission) { t.caches.await(admissions) }
+// Await tells the term that the caller is ready to have these delayed commands resumed.
+func (t *Term) Await(admissions []Admission) { t.caches.resumeWhenReady(admissions) }
 
-// End says that the command is in no entry, and will not be by this Admission.
+// End gives up the Admission of a command that is in no entry.
 func (t Admission) End() {
 	if t.term != nil {
-		t.term.caches.decided(false, []*cache.WriteSet{t.writeSet})
+		t.term.caches.endWrites(false, []*cache.WriteSet{t.writeSet})
 	}
 }
 
-// writeSetOf tells what a command changes; everything, if it cannot be decoded.
+// writeSetOf returns the paths that a command changes. A command that cannot be decoded counts as
+// changing everything.
 func writeSetOf(raw []byte) *cache.WriteSet {
 	var c command.Command
 	if err := command.Decode(raw, &c); err != nil {
@@ -119,8 +131,9 @@ func writeSetOf(raw []byte) *cache.WriteSet {
 	return cache.Of(&c)
 }
 
-// refuse judges a command by the limits that are reached. 0 means that it may pass.
-func (e *Entry) refuse(raw []byte, urgent bool) wire.Outcome {
+// checkLimits returns the outcome with which a reached limit refuses a command, or 0 if the command
+// may pass.
+func (e *Entry) checkLimits(raw []byte, urgent bool) wire.Outcome {
 	var c command.Command
 	if err := command.Decode(raw, &c); err != nil {
 		return wire.Refused
@@ -129,24 +142,30 @@ func (e *Entry) refuse(raw []byte, urgent bool) wire.Outcome {
 	switch {
 	case l.room == wire.RoomNone && c.Kind != command.KindBarrier:
 		if urgent {
-			return wire.Refused // what gives something back is tried again until there is room
+			return wire.Refused // A command that frees something is retried until there is space.
 		}
 		return wire.NoSpace
-	case l.full && adds(&c), l.wide && widens(root, &c, e.term.node.Limits.Children), l.locks && c.Kind == command.KindLock:
+	case l.storageFull && canGrowState(&c),
+		l.dirMayBeFull && addsToFullDir(root, &c, e.term.node.Limits.Children),
+		l.locksFull && c.Kind == command.KindLock:
 		return wire.NoSpace
-	case l.sessions && c.Kind == command.KindOpenSession, l.waiters && c.Kind == command.KindLock && !c.Try:
+	case l.sessionsFull && c.Kind == command.KindOpenSession,
+		l.waitersFull && c.Kind == command.KindLock && !c.Try:
 		return wire.Overloaded
 	}
 	return 0
 }
 
-// widens reports whether a command would make an entry in a directory that has as many as it may.
-func widens(root *state.State, c *command.Command, limit int) bool {
-	in := func(path string) bool {
+// addsToFullDir reports whether a command would create an entry in a directory that already has
+// limit children.
+func addsToFullDir(root *state.State, c *command.Command, limit int) bool {
+	isNewInFullDir := func(path string) bool {
 		if _, ok := root.Get(path); ok {
 			return false
 		}
-		for path != "/" { // of the directories that are missing on the way, only the first is new in one that is there
+		// Find the nearest existing ancestor. It is the only existing directory that gets a new
+		// child.
+		for path != "/" {
 			path = watch.Parent(path)
 			if dir, ok := root.Get(path); ok {
 				return dir.Stat.Children >= limit
@@ -155,15 +174,15 @@ func widens(root *state.State, c *command.Command, limit int) bool {
 		return false
 	}
 	for path := range c.Grows() {
-		if in(path) {
+		if isNewInFullDir(path) {
 			return true
 		}
 	}
 	return false
 }
 
-// adds reports whether a command can make the state larger.
-func adds(c *command.Command) bool {
+// canGrowState reports whether a command can make the state larger.
+func canGrowState(c *command.Command) bool {
 	for range c.Grows() {
 		return true
 	}

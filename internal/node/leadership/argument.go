@@ -2,225 +2,275 @@ package leadership
 
 // # The beginning and the end of a term
 //
-// Package member follows raft's state in one goroutine (track). It acts on the pair (state, term), so it sees a new term even if
-// leadership was lost and regained between two checks. Notifications only wake it. raft blocks on NotifyCh, so the goroutine that
-// reads this channel does nothing else and never waits.
+// Package member follows raft's state in one goroutine (track). It acts on the pair (state, term),
+// so it sees a new term even if leadership was lost and regained between two checks. Notifications
+// only wake it. raft blocks on NotifyCh, so the goroutine that reads this channel does nothing else
+// and never waits.
 //
-// A new leader tells the transport its term, applies a barrier command, gives all sessions a full lease, starts the confirmer,
-// and then accepts commands (it opens the route). A node that loses leadership closes the route, ends the term's goroutines and
-// waits for them. Forwarded commands that are still queued go back to their nodes as refused. Commands in flight get an unknown
+// A new leader tells the transport its term, applies a barrier command, gives all sessions a full
+// lease, starts the confirmer, and then accepts commands (it opens the route). A node that loses
+// leadership closes the route, ends the term's goroutines and waits for them. Forwarded commands
+// that are still queued go back to their nodes as refused. Commands in flight get an unknown
 // outcome.
 //
-// Close ends sessions, pauses proposals, hands leadership to a voter that has caught up, and only then shuts raft down.
+// Close ends sessions, pauses proposals, hands leadership to a voter that has caught up, and only
+// then shuts raft down.
 //
 // # Why reads are linearizable
 //
-// A confirm round is the quorum check of a ReadIndex. The leader of term T asks every voter of the latest configuration, on the
-// control streams: "is T your current term?" The round succeeds if a majority, including the leader, says yes to a question sent
-// after the round began, and the node still leads in T at the end. Rounds run one at a time, and callers that arrive during a
-// round share the next. If the voters change during a round, the new configuration counts; confirmer.recount explains why that is
-// safe.
+// A confirm round is the quorum check of a ReadIndex. The leader of term T asks every voter of the
+// latest configuration, on the control streams: "is T your current term?" The round succeeds if a
+// majority, including the leader, says yes to a question sent after the round began, and the node
+// still leads in T at the end. Rounds run one at a time, and callers that arrive during a round
+// share the next. If the voters change during a round, the new configuration counts;
+// confirmer.recountRound explains why that is safe.
 //
-// Let a read begin at time b on the leader of T, and let i be its read index. Then i covers every write acknowledged before b:
+// Let a read begin at time b on the leader of T, and let i be its read index. Then i covers every
+// write acknowledged before b:
 //
 //   - This leader acknowledges a write only after Apply, and an applied entry is committed.
-//   - The writes of earlier leaders lie below the barrier of T. The term takes calls (route.term, after Term.open) only when that
-//     barrier is applied here.
-//   - No later leader acknowledged anything before b. A leader of T' > T needs the votes of a majority, and a voter syncs T'
-//     before it votes in T'. That majority shares a voter with the majority that said yes after b, and this voter would have said
-//     no.
+//   - The writes of earlier leaders lie below the barrier of T. The term takes calls (route.term,
+//     after Term.startDuties) only when that barrier is applied here.
+//   - No later leader acknowledged anything before b. A leader of T' > T needs the votes of a
+//     majority, and a voter syncs T' before it votes in T'. That majority shares a voter with the
+//     majority that said yes after b, and this voter would have said no.
 //
-// So a state at or above i has all these writes. It may have later writes too, which is allowed: they were committed before the
-// read ended.
+// So a state at or above i has all these writes. It may have later writes too, which is allowed:
+// they were committed before the read ended.
 //
-// The proof needs two orders. A question is sent after the round began (confirmer.begin), and a voter reads its term after the
-// question arrived (AnswerConfirm). raft.VerifyLeader is not used, because it counts answers to earlier questions and from
-// nonvoters.
+// The proof needs two orders. A question is sent after the round began (confirmer.beginRound), and
+// a voter reads its term after the question arrived (AnswerConfirm). raft.VerifyLeader is not used,
+// because it counts answers to earlier questions and from nonvoters.
 //
-// Waiting for the commit index always ends: every entry after the barrier is a command or a configuration, and both reach the fsm
-// (BatchingFSM). raft's own barrier and no-op do not reach the fsm, which is why our barrier is a command.
+// Waiting for the commit index always ends: every entry after the barrier is a command or a
+// configuration, and both reach the fsm (BatchingFSM). raft's own barrier and no-op do not reach
+// the fsm, which is why our barrier is a command.
 //
 // # Sessions
 //
 // A session lives as long as its lease. Both sides count the lease:
 //
-//   - the client counts SessionLease from sending a KeepAlive (or the first copy of the command that opens the session);
+//   - the client counts SessionLease from sending a KeepAlive (or the first copy of the command
+//     that opens the session);
 //   - the leader counts SessionLease x 1.01 + max(SessionLease/10, 200 ms) from receiving it.
 //
-// Receiving comes after sending. So the client's lease ends first, if clock rates are within 1 % of real time. At that moment
-// Lock.Context of all its locks ends (jeopardy). The cell can give the locks to others only after the leader's count has ended.
+// Receiving comes after sending. So the client's lease ends first, if clock rates are within 1 % of
+// real time. At that moment Lock.Context of all its locks ends (jeopardy). The cell can give the
+// locks to others only after the leader's count has ended.
 //
-// KeepAlives are not in the log. One call carries the ids of all sessions of a node (several calls if they exceed a frame), about
-// three times per shortest lease. The leader answers only after a confirm round that began after the receipt, so a deposed leader
-// extends nothing.
+// KeepAlives are not in the log. One call carries the ids of all sessions of a node (several calls
+// if they exceed a frame), about three times per shortest lease. The leader answers only after a
+// confirm round that began after the receipt, so a deposed leader extends nothing.
 //
-// Expiring a session and answering its KeepAlive exclude each other (leases.mu):
+// Expiring a session and answering its KeepAlive exclude each other (leaseTracker.mu):
 //
-//   - From its receipt until its answer is built, a KeepAlive counts in inbox for each of its sessions. A session that counts
-//     there is not expired, unless it is evicted and so gets no renewal. KeepAlives of other sessions do not delay an expiry:
-//     with thousands of clients one is always pending.
-//   - A session is marked as ending before its expiry is proposed, and is not renewed until the outcome is applied here. If the
-//     term ends first the mark stays, because the entry may still be executed. The leader checks the mark when it builds the
-//     answer, after the confirm round.
+//   - From its receipt until its answer is built, a KeepAlive counts in keepAlives for each of its
+//     sessions. A session that counts there is not expired, unless it is evicted and so gets no
+//     renewal. KeepAlives of other sessions do not delay an expiry: with thousands of clients one
+//     is always pending.
+//   - A session is marked as ending before its expiry is proposed, and is not renewed until the
+//     outcome is applied here. If the term ends first the mark stays, because the entry may still
+//     be executed. The leader checks the mark when it builds the answer, after the confirm round.
 //   - A session is expired only after a successful confirm round that began after its deadline.
-//   - The leader may miss KeepAlives while its process is paused, and it refuses them while its disk hangs. So it adds the
-//     lateness of a tick, and the time of a hanging disk, to every deadline. A separate goroutine measures this (leases.tick), so
-//     that waiting for the leader's own decisions does not count as a pause.
+//   - The leader may miss KeepAlives while its process is paused, and it refuses them while its
+//     disk hangs. So it adds the lateness of a tick, and the time of a hanging disk, to every
+//     deadline. A separate goroutine measures this (leaseTracker.runClock), so that waiting for the
+//     leader's own decisions does not count as a pause.
 //
-// The expiry command names the term and has no effect in another, so a deposed leader's decision that is still queued ends
-// nothing. After its barrier, a new leader gives every session a full lease.
+// The expiry command names the term and has no effect in another, so a deposed leader's decision
+// that is still queued ends nothing. After its barrier, a new leader gives every session a full
+// lease.
 //
-// A session whose process is proved to have ended needs none of this (Term.EndCrashed; argument.go in internal/transport/lifeline).
+// A session whose process is proved to have ended needs none of this (Term.EndCrashed; argument.go
+// in internal/transport/lifeline).
 //
-// Timers stop while a machine is suspended. So Lock.Context().Err and Lock.Err compare the deadline with the clock when they are
-// called, using CLOCK_BOOTTIME where it exists. This needs a system call only if the machine may have slept (bootClock). The
-// keeper checks too: every 50 ms while locks are held, and otherwise at each deadline.
+// Timers stop while a machine is suspended. So Lock.Context().Err and Lock.Err compare the deadline
+// with the clock when they are called, using CLOCK_BOOTTIME where it exists. This needs a system
+// call only if the machine may have slept (bootClock). The keeper checks too: every 50 ms while
+// locks are held, and otherwise at each deadline.
 //
 // # MaxHold
 //
-// Both sides count a MaxHold, and again the holder's count ends first. When the Lock is handed out, the holder sets its deadline
-// to MaxHold from now. Only then does it acknowledge the grant (path, generation, owner), in a KeepAlive that it sends at once.
-// The leader counts MaxHold x 1.01 + max(MaxHold/10, 200 ms) from the first acknowledgement that it receives in its term. Then it
-// proposes an Unlock that names the term, the generation and the owner. The receipt comes after the holder read its clock, so
-// with clock rates within 1 % the holder's deadline comes first. Repeated acknowledgements restart neither count.
+// Both sides count a MaxHold, and again the holder's count ends first. When the Lock is handed out,
+// the holder sets its deadline to MaxHold from now. Only then does it acknowledge the grant (path,
+// generation, owner), in a KeepAlive that it sends at once. The leader counts MaxHold x 1.01 +
+// max(MaxHold/10, 200 ms) from the first acknowledgement that it receives in its term. Then it
+// proposes an Unlock that names the term, the generation and the owner. The receipt comes after the
+// holder read its clock, so with clock rates within 1 % the holder's deadline comes first. Repeated
+// acknowledgements restart neither count.
 //
-// Acknowledgements are not in the log, so a new leader does not know the earlier ones. KeepAlives therefore repeat them until the
-// holder's deadline, and the new leader counts from the first that it receives, which is later still. If a leader receives none,
-// only the session's lease limits the lock, and a live session could keep it for ever. So the holder also releases the lock at
-// its deadline, as Unlock does: it ends the context, and then proposes the command for as long as the session lives. This release
-// usually comes first, and the next holder need not wait for the margin.
+// Acknowledgements are not in the log, so a new leader does not know the earlier ones. KeepAlives
+// therefore repeat them until the holder's deadline, and the new leader counts from the first that
+// it receives, which is later still. If a leader receives none, only the session's lease limits the
+// lock, and a live session could keep it for ever. So the holder also releases the lock at its
+// deadline, as Unlock does: it ends the context, and then proposes the command for as long as the
+// session lives. This release usually comes first, and the next holder need not wait for the
+// margin.
 //
-// Neither Unlock can free a later holder: both name the grant, and the state machine refuses a grant that it does not find. The
-// leader's Unlock needs no "ending" mark, because the answer to an acknowledgement promises nothing. The holder's node sees the
-// end of the grant as an event of the state machine. So a holder that was frozen together with its clock learns of the end when
-// its node catches up. Until then only the sequencer (fencing token) protects the resource.
+// Neither Unlock can free a later holder: both name the grant, and the state machine refuses a
+// grant that it does not find. The leader's Unlock needs no "ending" mark, because the answer to an
+// acknowledgement promises nothing. The holder's node sees the end of the grant as an event of the
+// state machine. So a holder that was frozen together with its clock learns of the end when its
+// node catches up. Until then only the sequencer (fencing token) protects the resource.
 //
 // # Changes of members
 //
-// A change of members is an entry in raft's log, and only the cell leader proposes it. The caller's side is membership.go in the
-// root package, the leader's side is changer (one per term), and the affected node's side is package join. The messages are in
-// internal/protocol/wire/member.go.
+// A change of members is an entry in raft's log, and only the cell leader proposes it. The caller's
+// side is membership.go in the root package, the leader's side is memberChanger (one per term), and
+// the affected node's side is package join. The messages are in internal/protocol/wire/member.go.
 //
-// Promotion (changer.promote). Every half heartbeat the leader checks whether the nonvoter has what was committed half a
-// heartbeat earlier, and after six successes in a row it proposes the vote. It writes an entry first, because in an idle cell
-// even a node with a hanging disk looks caught up. The promotion makes a majority no harder to reach: the voters, and the voters
-// that keep up, both grow by one. The request for a vote is not in the state. The joining node or the caller of AddVoter repeats
-// it, and a new leader counts from zero.
+// Promotion (memberChanger.promoteNonvoter). Every half heartbeat the leader checks whether the
+// nonvoter has what was committed half a heartbeat earlier, and after six successes in a row it
+// proposes the vote. It writes an entry first, because in an idle cell even a node with a hanging
+// disk looks caught up. The promotion makes a majority no harder to reach: the voters, and the
+// voters that keep up, both grow by one. The request for a vote is not in the state. The joining
+// node or the caller of AddVoter repeats it, and a new leader counts from zero.
 //
-// One change at a time. changer.begin hands out a single slot, which is free again when raft has answered. Everything before the
-// term's barrier is committed. So while the slot is free the latest configuration is committed, and decisions can rely on it.
+// One change at a time. memberChanger.acquireSlot hands out a single slot, which is free again when
+// raft has answered. Everything before the term's barrier is committed. So while the slot is free
+// the latest configuration is committed, and decisions can rely on it.
 //
-// Repeated calls. A call names a result: "this server is a voter", or "that server is no member". A removed server id does not
-// come back: the leader adds only nodes that report themselves fresh, and a directory never does so once it was told that it was
-// added. (A node that was removed before it was told is still fresh and knows nothing, so it may be added under the same server
-// id.) So a repeated call does what the first did or finds it done, and Node.AskLeader may repeat a call whose outcome is
-// unknown. RemoveMember first resolves the node's ID to a server id, because a new node may get the ID at once.
+// Repeated calls. A call names a result: "this server is a voter", or "that server is no member". A
+// removed server id does not come back: the leader adds only nodes that report themselves fresh,
+// and a directory never does so once it was told that it was added. (A node that was removed before
+// it was told is still fresh and knows nothing, so it may be added under the same server id.) So a
+// repeated call does what the first did or finds it done, and Node.AskLeader may repeat a call
+// whose outcome is unknown. RemoveMember first resolves the node's ID to a server id, because a new
+// node may get the ID at once.
 //
-// "You were removed" stops a node for good, so this answer must be true. Let node S ask the leader of term T. After the question
-// arrives, the leader finds no change under way and no S in its configuration, and then it completes a confirm round. S has been
-// a member: it asks only if it is on the founding list, or after the answer to its joining, which followed the commit of its
-// entry. No leader after T committed that entry, for such a leader would have been elected before S asked, and the round would
-// have failed. So the entry is in this leader's log, below the configuration that it read. That configuration is committed and
-// lacks S, so S was removed.
+// "You were removed" stops a node for good, so this answer must be true. Let node S ask the leader
+// of term T. After the question arrives, the leader finds no change under way and no S in its
+// configuration, and then it completes a confirm round. S has been a member: it asks only if it is
+// on the founding list, or after the answer to its joining, which followed the commit of its entry.
+// No leader after T committed that entry, for such a leader would have been elected before S asked,
+// and the round would have failed. So the entry is in this leader's log, below the configuration
+// that it read. That configuration is committed and lacks S, so S was removed.
 //
-// Keeping a majority. A voter is removed only if a majority of the remaining voters answers now; otherwise the removal itself
-// could not be committed. A new leader has not heard from everybody yet, so before it refuses it waits for the time after which a
-// stream counts as dead. The leader hands over before it is removed; otherwise the others would have to find out that it is gone.
+// Keeping a majority. A voter is removed only if a majority of the remaining voters answers now;
+// otherwise the removal itself could not be committed. A new leader has not heard from everybody
+// yet, so before it refuses it waits for the time after which a stream counts as dead. The leader
+// hands over before it is removed; otherwise the others would have to find out that it is gone.
 //
-// A lost disk. A node that lost its disk asks to be added under the ID of a member (changer.replaceDisk). Claim.Judge allows this if:
+// A lost disk. A node that lost its disk asks to be added under the ID of a member
+// (memberChanger.replaceDisk). Claim.Judge allows this if:
 //
-//   - the old disk has been silent for AutoReplace, counting only checks at which a majority answered; or an operator asked for
-//     the replacement, and this leader has given the old disk time to answer;
+//   - the old disk has been silent for AutoReplace, counting only checks at which a majority
+//     answered; or an operator asked for the replacement, and this leader has given the old disk
+//     time to answer;
 //   - and no process answers with the old disk, not at its recorded address either;
 //   - and a majority of the remaining voters answers.
 //
-// The leader then removes the old server. When that is committed it adds the new one like any new node, as a nonvoter that gets
-// its vote when it has caught up. This is safe:
+// The leader then removes the old server. When that is committed it adds the new one like any new
+// node, as a nonvoter that gets its vote when it has caught up. This is safe:
 //
-//   - The two are different servers. The new one never votes in the name of the old one, or for a log that it does not have.
-//   - Each step changes one member, so the majorities before and after it share a voter. One entry for both steps would be
-//     unsafe: (a, b, c) and (a, b, c') have the disjoint majorities (b, c) and (a, c').
+//   - The two are different servers. The new one never votes in the name of the old one, or for a
+//     log that it does not have.
+//   - Each step changes one member, so the majorities before and after it share a voter. One entry
+//     for both steps would be unsafe: (a, b, c) and (a, b, c') have the disjoint majorities (b, c)
+//     and (a, c').
 //   - A cell of three needs two of its members before, during and after the replacement.
-//   - Nothing is removed until the fresh node has answered this leader and can be added, which also depends on its release and
-//     address. A leader that is elected between the two steps needs to know nothing, because the fresh node asks again.
-//   - If the old disk was only away, it is told that it was removed, and stops for good. It does not wipe itself and ask again:
-//     two pods with one ID would displace each other for ever.
+//   - Nothing is removed until the fresh node has answered this leader and can be added, which also
+//     depends on its release and address. A leader that is elected between the two steps needs to
+//     know nothing, because the fresh node asks again.
+//   - If the old disk was only away, it is told that it was removed, and stops for good. It does
+//     not wipe itself and ask again: two pods with one ID would displace each other for ever.
 //
-// ReplaceMember names the old disk, so a repeated call never removes the successor. The leader keeps the request only in memory,
-// for the length of a few calls, and the waiting caller repeats it.
+// ReplaceMember names the old disk, so a repeated call never removes the successor. The leader
+// keeps the request only in memory, for the length of a few calls, and the waiting caller repeats
+// it.
 //
-// Automatic repair (Options.AutoReplace). Another node can replace a dead voter if no fresh disk asks for the place, or only one
-// that can never be added. Every heartbeat the leader checks who has answered, and nextRepair chooses the next step. A voter is
-// dead if this leader has not heard from it for AutoReplace. A nonvoter is a spare if it has answered for as long without a
+// Automatic repair (Options.AutoReplace). Another node can replace a dead voter if no fresh disk
+// asks for the place, or only one that can never be added. Every heartbeat the leader checks which
+// members have answered, and nextRepair chooses the next step. A voter is dead if this leader has
+// not heard from it for AutoReplace. A nonvoter is a spare if it has answered for as long without a
 // break. (The next section has the rules for members without disks.)
 //
-//   - With an odd number of voters, one of them dead, a spare gets a vote. 2k+1 and 2k+2 voters both tolerate k failures. The
-//     live voters and the majority both grow by one, so as many live voters may fail as before.
-//   - With an even number, a dead voter is removed. 2k and 2k-1 voters both tolerate k-1 failures, so one more live voter may
-//     fail.
-//   - Nothing is done unless a majority of the voters answers. These are also a majority of the resulting configuration.
+//   - With an odd number of voters, one of them dead, a spare gets a vote. 2k+1 and 2k+2 voters
+//     both tolerate k failures. The live voters and the majority both grow by one, so as many live
+//     voters may fail as before.
+//   - With an even number, a dead voter is removed. 2k and 2k-1 voters both tolerate k-1 failures,
+//     so one more live voter may fail.
+//   - Nothing is done unless a majority of the voters answers. These are also a majority of the
+//     resulting configuration.
 //
-// The promotion comes before the removal. Between the steps a cell of three has four voters and needs three; in the other order
-// it would have two and need both. Neither tolerates another failure. But if one happens, four voters recover when either missing
-// member returns, even the dead one, and two voters need the one that just failed. Also, a member is given up only when its
-// replacement is there. The new voter is needed at once, so it must have shown that it can write (changer.keepsUp).
+// The promotion comes before the removal. Between the steps a cell of three has four voters and
+// needs three; in the other order it would have two and need both. Neither tolerates another
+// failure. But if one happens, four voters recover when either missing member returns, even the
+// dead one, and two voters need the one that just failed. Also, a member is given up only when its
+// replacement is there. The new voter is needed at once, so it must have shown that it can write
+// (memberChanger.awaitCaughtUp).
 //
-// Nothing is remembered between the steps. A leader that is elected in between sees an even number of voters, and removes the
-// dead one after it has itself seen it silent for the whole time. If the dead voter returns just then, it stays, and the cell has
-// one voter more than before, at most eight.
+// Nothing is remembered between the steps. A leader that is elected in between sees an even number
+// of voters, and removes the dead one after it has itself seen it silent for the whole time. If the
+// dead voter returns just then, it stays, and the cell has one voter more than before, at most
+// eight.
 //
-// Each step goes through changer.change and is decided again when it gets the slot, because meanwhile another member may have
-// been removed or the dead one may be back. Time is counted in checks and not by a clock, so a leader that was paused for an hour
-// has seen silence for one check. A leader that hears from no majority (it is cut off, or its disk hangs) counts nothing. One
-// answer from a member resets its count. TestNextRepair goes through all cells of up to nine voters and three nonvoters, and
-// checks that no step lowers the number of failures that the cell tolerates.
+// Each step goes through memberChanger.changeConfig and is decided again when it gets the slot,
+// because meanwhile another member may have been removed or the dead one may be back. Time is
+// counted in checks and not by a clock, so a leader that was paused for an hour has seen silence
+// for one check. A leader that hears from no majority (it is cut off, or its disk hangs) counts
+// nothing. One answer from a member resets its count. TestNextRepair goes through all cells of up
+// to nine voters and three nonvoters, and checks that no step lowers the number of failures that
+// the cell tolerates.
 //
-// Handing over. raft can block for ever in a transfer whose target has not caught up (hashicorp/raft 696). So Term.HandOver
+// Handing over. raft can block for ever in a transfer whose target has not caught up
+// (hashicorp/raft 696). So Term.HandOver
 //
-//  1. waits until the target has what was committed at the call. Proposals continue, so a target that is far behind delays
-//     nobody;
-//  2. asks the target for its free disk space, because a leader with a full disk could not write for the cell;
-//  3. pauses proposals, waits until none is in flight and the target has the whole log, and only then asks raft.
+//  1. waits until the target has what was committed at the call. Proposals continue, so a target
+//     that is far behind delays nobody;
+//  2. asks the target for its free disk space, because a leader with a full disk could not write
+//     for the cell;
+//  3. pauses proposals, waits until none is in flight and the target has the whole log, and only
+//     then asks raft.
 //
-// Each wait has a time limit, after which proposals resume. Commands that arrive meanwhile wait in the queue. Forwarded commands
-// go back to their node when the route changes.
+// Each wait has a time limit, after which proposals resume. Commands that arrive meanwhile wait in
+// the queue. Forwarded commands go back to their node when the route changes.
 //
 // # Votes without disks
 //
-// A member without a disk never comes back, and a cell that loses its majority loses its contents. So the leader of such a cell
-// moves votes long before AutoReplace, which only removes the member. Every step changes one voter and goes through
-// changer.change, so raft's proof and that of read leases hold. The rules serve only the cell's survival.
+// A member without a disk never comes back, and a cell that loses its majority loses its contents.
+// So the leader of such a cell moves votes long before AutoReplace, which only removes the member.
+// Every step changes one voter and goes through memberChanger.changeConfig, so raft's proof and
+// that of read leases hold. The rules serve only the cell's survival.
 //
-//  1. A silent voter gives way (nextVote), after ten heartbeats of silence during which a majority answered. With an even number of
-//     voters a candidate is promoted, or else the silent voter is demoted. With an odd number the silent voter is demoted only if
-//     a candidate waits: the smaller cell would tolerate no more, and would give up a voter that may come back. Otherwise nobody
-//     is promoted while a voter is silent. TestVoteChangesDoNoHarm checks that no step lowers what the cell tolerates.
-//  2. Processes that may crash stay a minority (nextVote). A process is tried when it has run for its trial (package join). An
-//     untried candidate gets a vote if fewer than Expect voters answer, or if the untried and the silent voters are then less than
-//     half of the cell. The cell's size for this is Expect or the number of tried voters, whichever is more, and leaves the
-//     newcomers out: a rolling update ends an old replica for each new one that is ready.
-//  3. The last voter names an heir (promoteHeir). If the leader is closed and no voter stays, it promotes a nonvoter, even as the
-//     eighth, and hands over. The heir removes the closing voters, which wait for that.
-//  4. A closing voter takes no majority with it (keepMajorityWithout). If the rest would be no majority, silent voters are
-//     demoted first. Refusing the removal would not keep the voter. A leader without a register
-//     first removes the witness (dropUnusableWitness, TestWitnessDroppedBesideSilentReplica).
+//  1. A silent voter loses its vote (nextVote), after ten heartbeats of silence during which a
+//     majority answered. With an even number of voters a candidate is promoted, or else the silent
+//     voter is demoted. With an odd number the silent voter is demoted only if a candidate waits:
+//     the smaller cell would tolerate no more, and would give up a voter that may come back.
+//     Otherwise nobody is promoted while a voter is silent. TestVoteChangesDoNoHarm checks that no
+//     step lowers what the cell tolerates.
+//  2. Processes that may crash stay a minority (nextVote). A process is tried when it has run for
+//     its trial (package join). An untried candidate gets a vote if fewer than Expect voters
+//     answer, or if the untried and the silent voters are then less than half of the cell. The
+//     cell's size for this is Expect or the number of tried voters, whichever is more, and leaves
+//     the newcomers out: a rolling update ends an old replica for each new one that is ready.
+//  3. The last voter names a successor (promoteSuccessor). If the leader is closed and no voter
+//     stays, it promotes a nonvoter, even as the eighth, and hands over. The successor removes the
+//     closing voters, which wait for that.
+//  4. A closing voter leaves a majority behind (keepMajorityWithout). If the rest would be no
+//     majority, silent voters are demoted first. Refusing the removal would not keep the voter. A
+//     leader without a register first removes the witness (dropUnusableWitness,
+//     TestWitnessDroppedBesideSilentReplica).
 //
-// The leader promotes a nonvoter that wants a vote (FoundAnswer.WantsVote) without being asked, because a demoted member with a
-// disk or with an older release does not ask. Older releases tell no trial, and count as tried. None of this needs a feature
-// level, so it forbids no rollback.
+// The leader promotes a nonvoter that wants a vote (FoundAnswer.WantsVote) without being asked,
+// because a demoted member with a disk or with an older release does not ask. Older releases tell
+// no trial, and count as tried. None of this needs a feature level, so it forbids no rollback.
 //
 // # Feature levels
 //
-// The feature level is the cluster version. The hello of every stream carries the release's level, and the cell's level is in the
-// state. While the cell's level is below its own, the leader checks every five heartbeats whether all members, nonvoters too,
-// answer and have a higher level (Term.raise). If so it proposes RaiseLevel, which names the term. It keeps the slot for changes
-// of members meanwhile, and changer.add compares levels inside that slot. So no node with a lower level is added between the
-// check and the command.
+// The feature level is the cluster version. The hello of every stream carries the release's level,
+// and the cell's level is in the state. While the cell's level is below its own, the leader checks
+// every five heartbeats whether all members, nonvoters too, answer and have a higher level
+// (Term.runLevelRaiser). If so it proposes RaiseLevel, which names the term. It keeps the slot for
+// changes of members meanwhile, and memberChanger.addMember compares levels inside that slot. So no
+// node with a lower level is added between the check and the command.
 //
-// No member meets a command that it does not know. A node proposes a command only if its state has the command's level
-// (Node.Propose, command.LevelOf). So the entry follows RaiseLevel in the log, and RaiseLevel follows a moment at which every
-// member had the level. A member that is downgraded later stops at RaiseLevel, or at a state that includes it, before it shows
-// that state to anybody. Keeping each member's level in the state would cost a command for each start of a node and gain nothing,
-// since only the lowest level is used.
+// No member meets a command that it does not know. A node proposes a command only if its state has
+// the command's level (Node.Propose, command.LevelOf). So the entry follows RaiseLevel in the log,
+// and RaiseLevel follows a moment at which every member had the level. A member that is downgraded
+// later stops at RaiseLevel, or at a state that includes it, before it shows that state to anybody.
+// Keeping each member's level in the state would cost a command for each start of a node and gain
+// nothing, since only the lowest level is used.
 //
-// Tests check this rule with command.KindProbe, which does nothing and has a level that no release has.
+// Tests check this rule with command.KindProbe, which does nothing and has a level that no release
+// has.

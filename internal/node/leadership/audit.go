@@ -14,68 +14,72 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Members that executed the same log have the same state, unless a machine computed or remembered something wrongly. The
-// state machine therefore keeps a running hash, and the cell leader compares what the voters had at the same indexes:
+// Members that applied the same log have the same state, unless a machine computed or stored
+// something wrongly. So the state machine keeps a running hash, and the cell leader compares the
+// voters' hashes at the same indexes:
 //
-//	Term.audit   once a second
-//	  askMarks           every member: which hashes did you have, at the last few multiples of 1,000?
-//	  audit.Judge        which of them does a majority of the voters have?
-//	  askMarks           again, and with the question that answer
-//	    Marks.Differ       each member by itself: is mine another one? Then it stops.
+//	Term.runAudits     once a second
+//	  exchangeMarks      gets each member's hashes at the last few multiples of 1,000 entries
+//	  audit.Judge        finds the hashes that a majority of the voters has
+//	  exchangeMarks      sends these hashes to each member
+//	    Marks.Differ       on each member: stops the member if its own hash differs
 
 const (
-	auditEvery = time.Second
-	// auditPatience is how long voters may differ while those who could tell who is right do not answer. A node is started
-	// again in less. After that a cell has two faults at once, and goes wrong rather than on.
-	auditPatience = 10 * time.Second
+	auditInterval = time.Second
+	// auditTimeout is how long the voters' states may differ while the voters that could decide are
+	// silent. Restarting a node takes less time. After the timeout the cell has two faults at once,
+	// and stops rather than risk wrong answers.
+	auditTimeout = 10 * time.Second
 )
 
-// audit compares the members' states until the term ends.
-func (t *Term) audit() {
+// runAudits compares the members' states until the term ends.
+func (t *Term) runAudits() {
 	n := t.node
-	tick := time.NewTicker(pace.Together(auditEvery))
+	tick := time.NewTicker(pace.Together(auditInterval))
 	defer tick.Stop()
-	var since time.Time // voters have differed without a majority; zero = they do not
+	var differSince time.Time // since when the voters differ without a majority; zero if they agree
 	for {
 		select {
 		case <-tick.C:
-			tick.Reset(pace.Together(auditEvery))
+			tick.Reset(pace.Together(auditInterval))
 		case <-t.ctx.Done():
 			return
 		}
-		said := t.askMarks(nil)
-		// A deposed leader may know voters that are none any more, and must not count them.
-		if t.confirmer.confirm(t.ctx) != nil {
+		reported := t.exchangeMarks(nil)
+		// A deposed leader may have an outdated list of voters, and must not count by it.
+		if t.confirmer.confirmLeadership(t.ctx) != nil {
 			continue
 		}
-		found, open := audit.Judge(n.voters(), said, !since.IsZero() && time.Since(since) > auditPatience)
+		timedOut := !differSince.IsZero() && time.Since(differSince) > auditTimeout
+		found, open := audit.Judge(n.voterIDs(), reported, timedOut)
 		switch {
 		case !open:
-			since = time.Time{}
-		case since.IsZero():
-			since = time.Now()
-			n.Logger.Error("the states of voters differ, and too few answer to tell which is right", "patience", auditPatience)
+			differSince = time.Time{}
+		case differSince.IsZero():
+			differSince = time.Now()
+			n.Logger.Error("the states of voters differ, and too few answer to tell which is right",
+				"patience", auditTimeout)
 		}
-		t.askMarks(found)
+		t.exchangeMarks(found)
 		if err := n.Marks.Differ(found); err != nil {
-			t.handOverToAgreeing(found, said)
+			t.handOverToAgreeing(found, reported)
 			n.Fail(err)
 			return
 		}
 	}
 }
 
-// askMarks tells every member what audit.Judge found, and asks for its marks. Who does not answer, or is of a release that does
-// not know the question, is missing in the answer.
-func (t *Term) askMarks(found []state.Mark) map[raft.ServerID][]state.Mark {
+// exchangeMarks sends the result of audit.Judge to every member, and returns the members' own
+// marks. The result lacks members that are silent, or whose release does not know the call.
+func (t *Term) exchangeMarks(found []state.Mark) map[raft.ServerID][]state.Mark {
 	n := t.node
-	said := map[raft.ServerID][]state.Mark{n.Server: n.Marks.Newest()}
+	reported := map[raft.ServerID][]state.Mark{n.Server: n.Marks.Newest()}
 	question := state.AppendMarks(nil, found)
 	ctx, cancel := context.WithTimeout(t.ctx, 2*n.HeartbeatTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for _, s := range n.nodes() {
+	for _, s := range n.serversWithoutWitness() {
 		if s.ID == n.Server {
 			continue
 		}
@@ -87,18 +91,19 @@ func (t *Term) askMarks(found []state.Mark) map[raft.ServerID][]state.Mark {
 			if list, err := state.ParseMarks(b); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
-				said[s.ID] = list
+				reported[s.ID] = list
 			}
 		})
 	}
 	wg.Wait()
-	return said
+	return reported
 }
 
-// handOverToAgreeing hands leadership to a voter that has what was found, if there is one. If it fails the cell elects a leader later.
-func (t *Term) handOverToAgreeing(found []state.Mark, said map[raft.ServerID][]state.Mark) {
-	to := t.successor(func(id raft.ServerID) bool {
-		agreed, err := audit.Compare(said[id], found)
+// handOverToAgreeing hands leadership to a voter whose marks agree with found, if there is one. If
+// that fails, the cell elects a leader later.
+func (t *Term) handOverToAgreeing(found []state.Mark, reported map[raft.ServerID][]state.Mark) {
+	to := t.bestSuccessor(func(id raft.ServerID) bool {
+		agreed, err := audit.Compare(reported[id], found)
 		return agreed > 0 && err == nil
 	})
 	if to.ID == "" {

@@ -28,8 +28,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// bench is a cell with no more than a term needs: raft in memory, the state machine, and a log that takes one command at a
-// time. A test begins a term, and it ends when raft does not lead any more.
+// bench is a cell with no more than a term needs: raft in memory, the state machine, and a log that
+// takes one command at a time. A test begins a term, and it ends when raft does not lead any more.
 type bench struct {
 	t     *testing.T
 	nodes []*testNode

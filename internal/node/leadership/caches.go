@@ -22,32 +22,32 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// caches is the cell leader's side of the caches of clients and members, in one term: it registers what they cache, and keeps
-// commands from being proposed before every cache has dropped what they touch. The rules are in internal/protocol/cache; the argument is
-// there too.
+// cacheTracker is the cell leader's side of the caches of clients and members, in one term. It
+// registers the cached entries, and delays a command until every cache has dropped the entries that
+// the command changes. internal/protocol/cache has the rules and the argument.
 //
-//	Entry.Admit          what touches a cached entry waits
-//	Term.Cache           of a client: a fill, the renewal of its lease, or the wait for something to drop
-//	Term.CacheLocally    the same of a member
-//	caches.run           leases that end
-//	  caches.with          what need not wait any longer is resumed
-type caches struct {
-	term *Term
-	open atomic.Bool // commands may be proposed: nothing is left of what former leaders let clients cache
+//	Entry.Admit               delays a command that changes a cached entry
+//	Term.Cache                serves a client's fill, lease renewal or poll for invalidations
+//	Term.CacheLocally         serves the same calls of a member
+//	cacheTracker.runExpiry    ends cache leases
+//	  updateRegistry            resumes the commands that need not wait any longer
+type cacheTracker struct {
+	term            *Term
+	acceptsCommands atomic.Bool // no client still caches data under a former leader's lease
 
 	mu struct {
 		sync.Mutex
 		registry *cache.Registry
-		polls    map[uint64]chan struct{} // of clients: closed when there is something to drop, or a newer poll
-		members  map[raft.ServerID]uint64 // by which number the registry knows them
-		emptied  chan struct{}            // closed when no member has anything left; nil = nobody waits for that
-		alarm    time.Duration            // when run looks again
+		polls    map[uint64]chan struct{} // each client's open poll; closing the channel ends it
+		members  map[raft.ServerID]uint64 // the number by which the registry knows each member
+		emptied  chan struct{}            // closed when all members' caches are empty; may be nil
+		alarm    time.Duration            // when runExpiry wakes next, by Clock.Mono
 	}
-	sooner chan struct{} // cap 1: something ends before alarm
+	earlierDeadline chan struct{} // cap 1: a lease ends before mu.alarm
 }
 
-func newCaches(t *Term) *caches {
-	d := &caches{term: t, sooner: make(chan struct{}, 1)}
+func newCacheTracker(t *Term) *cacheTracker {
+	d := &cacheTracker{term: t, earlierDeadline: make(chan struct{}, 1)}
 	d.mu.registry = cache.NewRegistry(t.number, func(session uint64) []string {
 		return t.node.Root().Belongings(session)
 	})
@@ -57,9 +57,10 @@ func newCaches(t *Term) *caches {
 	return d
 }
 
-// start is called after the term's barrier, and before the first command can be proposed. Until every session that may
-// have cached under a former leader has said that nothing of it is left, or so much time has passed, no command is.
-func (d *caches) start() {
+// start is called after the term's barrier, before the first command can be proposed. Commands then
+// wait until every session that may have cached under a former leader has flushed its cache, or
+// until the old cache leases have expired.
+func (d *cacheTracker) start() {
 	var sessions []uint64
 	for v := range d.term.node.Root().Sessions() {
 		if v.Caching {
@@ -70,30 +71,31 @@ func (d *caches) start() {
 	defer d.mu.Unlock()
 	now := d.term.node.Clock.Mono()
 	d.mu.registry.AwaitFlush(sessions, now+cache.LeaderLease)
-	d.open.Store(d.mu.registry.Open(now))
+	d.acceptsCommands.Store(d.mu.registry.Open(now))
 }
 
-// run notices leases that end, until the term does. While nobody caches it sleeps.
-func (d *caches) run() {
+// runExpiry ends cache leases when they are due, until the term ends. It sleeps while no client
+// caches.
+func (d *cacheTracker) runExpiry() {
 	ticks := make(chan struct{}, 1)
 	for {
 		var left time.Duration
-		var any bool
-		d.with(func(r *cache.Registry, now time.Duration) {
+		var scheduled bool
+		d.updateRegistry(func(r *cache.Registry, now time.Duration) {
 			r.Tick(now)
-			d.mu.alarm, any = r.Next()
-			if !any {
+			d.mu.alarm, scheduled = r.Next()
+			if !scheduled {
 				d.mu.alarm = math.MaxInt64
 			}
 			left = d.mu.alarm - now
 		})
 		stop := func() bool { return true }
-		if any {
+		if scheduled {
 			stop = d.term.node.Clock.AfterFunc(left, func() { life.Wake(ticks) })
 		}
 		select {
 		case <-ticks:
-		case <-d.sooner:
+		case <-d.earlierDeadline:
 		case <-d.term.ctx.Done():
 			stop()
 			return
@@ -102,31 +104,32 @@ func (d *caches) run() {
 	}
 }
 
-// happened takes in what the state machine did.
-func (d *caches) happened(events []state.Event) {
+// handleEvents removes ended sessions from the registry.
+func (d *cacheTracker) handleEvents(events []state.Event) {
 	for _, e := range events {
 		if e.Kind == state.SessionEnded {
-			d.with(func(r *cache.Registry, _ time.Duration) { r.Ended(e.Session) })
+			d.updateRegistry(func(r *cache.Registry, _ time.Duration) { r.Ended(e.Session) })
 		}
 	}
 }
 
-// with does something to the registry, and what follows from it.
-func (d *caches) with(f func(r *cache.Registry, now time.Duration)) {
+// updateRegistry calls f with the registry locked, and then acts on the changes: it wakes polls and
+// timers, and resumes commands that need not wait any longer.
+func (d *cacheTracker) updateRegistry(f func(r *cache.Registry, now time.Duration)) {
 	now := d.term.node.Clock.Mono()
 	d.mu.Lock()
 	f(d.mu.registry, now)
-	opened := !d.open.Load() && d.mu.registry.Open(now)
+	opened := !d.acceptsCommands.Load() && d.mu.registry.Open(now)
 	if opened {
-		d.open.Store(true)
+		d.acceptsCommands.Store(true)
 	}
 	if d.mu.emptied != nil && d.mu.registry.EmptyMembers(now) {
 		close(d.mu.emptied)
 		d.mu.emptied = nil
 	}
-	d.tell()
-	if next, any := d.mu.registry.Next(); any && next < d.mu.alarm {
-		life.Wake(d.sooner)
+	d.wakePolls()
+	if next, scheduled := d.mu.registry.Next(); scheduled && next < d.mu.alarm {
+		life.Wake(d.earlierDeadline)
 	}
 	var ready []Admission
 	for _, t := range d.mu.registry.Ready() {
@@ -141,8 +144,8 @@ func (d *caches) with(f func(r *cache.Registry, now time.Duration)) {
 	}
 }
 
-// tell ends the polls of clients that have something to drop. Called with mu held.
-func (d *caches) tell() {
+// wakePolls ends the polls of clients that must drop a cached entry. The caller holds d.mu.
+func (d *cacheTracker) wakePolls() {
 	for _, session := range d.mu.registry.News() {
 		if poll := d.mu.polls[session]; poll != nil {
 			close(poll)
@@ -151,8 +154,9 @@ func (d *caches) tell() {
 	}
 }
 
-// untracked reports that nobody caches, and nobody will before the commands of the entry that begins are decided.
-func (d *caches) untracked() bool {
+// beginUntracked reports whether no client caches. If so, it keeps clients from caching until the
+// commands of the new log entry are decided.
+func (d *cacheTracker) beginUntracked() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.mu.registry.Active() {
@@ -162,26 +166,28 @@ func (d *caches) untracked() bool {
 	return true
 }
 
-// begin makes uncacheable what t touches, until decided. Clients are told by await.
-func (d *caches) begin(t *cache.WriteSet) cache.Verdict {
+// beginWrite makes the paths in t uncacheable until endWrites. The clients that cache them are told
+// by resumeWhenReady.
+func (d *cacheTracker) beginWrite(t *cache.WriteSet) cache.Verdict {
 	now := d.term.node.Clock.Mono()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.mu.registry.Begin(t, now)
 }
 
-// await has those of begin who are told to wait resumed when they need not any longer.
-func (d *caches) await(tickets []Admission) {
-	d.with(func(r *cache.Registry, _ time.Duration) {
-		for _, t := range tickets {
+// resumeWhenReady registers commands that beginWrite has delayed. They are resumed when the caches
+// have dropped the entries.
+func (d *cacheTracker) resumeWhenReady(admissions []Admission) {
+	d.updateRegistry(func(r *cache.Registry, _ time.Duration) {
+		for _, t := range admissions {
 			r.Arm(t.writeSet)
 		}
 	})
 }
 
-// decided makes cacheable again what was touched.
-func (d *caches) decided(untracked bool, writeSets []*cache.WriteSet) {
-	d.with(func(r *cache.Registry, now time.Duration) {
+// endWrites makes the paths of finished commands cacheable again.
+func (d *cacheTracker) endWrites(untracked bool, writeSets []*cache.WriteSet) {
+	d.updateRegistry(func(r *cache.Registry, now time.Duration) {
 		if untracked {
 			r.EndUntracked(now)
 		}
@@ -191,28 +197,30 @@ func (d *caches) decided(untracked bool, writeSets []*cache.WriteSet) {
 	})
 }
 
-// Cache answers what a client that caches asks, in the name of principal.
+// Cache answers a call of a caching client with the given principal.
 func (t *Term) Cache(ctx context.Context, principal string, k wire.Kind, c *wire.CacheCall) (*wire.CacheAnswer, error) {
-	// No session may end for its silence while its client caches: see confirm.
+	// A session must not expire while its client caches; see confirmLease.
 	if !t.node.Root().Caches(c.Session, principal, uint64(cache.ClientLease.Milliseconds())) {
 		return nil, fmt.Errorf("%w: %q has no session %d that caches", fault.ErrSessionExpired, principal, c.Session)
 	}
-	a, err := t.caches.answer(ctx, principal, k, c)
+	a, err := t.caches.serveCall(ctx, principal, k, c)
 	return &a, err
 }
 
-// CacheLocally answers what a member that caches asks. It needs no session: what is granted here is over before there can be
-// another leader, see internal/protocol/cache.
-func (t *Term) CacheLocally(ctx context.Context, member raft.ServerID, k wire.Kind, c *wire.CacheCall) (*wire.CacheAnswer, error) {
+// CacheLocally answers a call of a caching member. A member needs no session, because its cache
+// lease ends before another leader can be elected; see internal/protocol/cache.
+func (t *Term) CacheLocally(
+	ctx context.Context, member raft.ServerID, k wire.Kind, c *wire.CacheCall,
+) (*wire.CacheAnswer, error) {
 	of := *c
-	of.Session = t.caches.member(member)
-	a, err := t.caches.answer(ctx, transport.NodeID(member), k, &of)
+	of.Session = t.caches.memberNumber(member)
+	a, err := t.caches.serveCall(ctx, transport.NodeID(member), k, &of)
 	a.Lasts = readlease.Lease(t.node.HeartbeatTimeout)
 	return &a, err
 }
 
-// member gives the number by which the registry knows a member.
-func (d *caches) member(id raft.ServerID) uint64 {
+// memberNumber returns the number by which the registry knows a member.
+func (d *cacheTracker) memberNumber(id raft.ServerID) uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	number, known := d.mu.members[id]
@@ -223,23 +231,27 @@ func (d *caches) member(id raft.ServerID) uint64 {
 	return number
 }
 
-func (d *caches) answer(ctx context.Context, principal string, k wire.Kind, c *wire.CacheCall) (a wire.CacheAnswer, err error) {
+func (d *cacheTracker) serveCall(
+	ctx context.Context, principal string, k wire.Kind, c *wire.CacheCall,
+) (a wire.CacheAnswer, err error) {
 	switch k {
 	case wire.KindCacheFill:
-		return d.fill(ctx, principal, c)
+		return d.serveFill(ctx, principal, c)
 	case wire.KindCacheRenew:
-		return d.renew(ctx, c)
+		return d.serveRenew(ctx, c)
 	case wire.KindCachePoll:
-		return d.poll(ctx, c)
+		return d.servePoll(ctx, c)
 	}
 	return a, transport.ErrNoHandler
 }
 
-// emptyMembers has the members drop everything, and waits for that until ctx ends. It reports whether none of them has anything
-// left: each has said so, or its lease has ended. It comes after leasing has become false, so nobody begins anew.
-func (d *caches) emptyMembers(ctx context.Context) bool {
+// flushMemberCaches tells the members to drop their cached entries, and waits for that until ctx
+// ends. It reports whether every member has confirmed, or has lost its cache lease.
+// mayUseReadLeases must be false by now, so that no member starts to cache again.
+func (d *cacheTracker) flushMemberCaches(ctx context.Context) bool {
 	emptied := make(chan struct{})
-	d.with(func(*cache.Registry, time.Duration) { d.mu.emptied = emptied }) // there is one change of leaders at a time
+	// One channel is enough, because only one handover runs at a time.
+	d.updateRegistry(func(*cache.Registry, time.Duration) { d.mu.emptied = emptied })
 	select {
 	case <-emptied:
 		return true
@@ -252,89 +264,98 @@ func (d *caches) emptyMembers(ctx context.Context) bool {
 	return false
 }
 
-// may reports whether a client can be granted anything now. It is called with mu held, when it is told so too: emptyMembers comes
-// after leasing has become false.
-func (d *caches) may(client uint64) bool { return client&cache.Member == 0 || d.term.leasing() }
+// mayGrantLease reports whether a client or member may get a cache lease now. Members get one only
+// while read leases are in use. The caller holds d.mu, also for the last check before the answer,
+// so no lease is granted after flushMemberCaches has begun.
+func (d *cacheTracker) mayGrantLease(client uint64) bool {
+	return client&cache.Member == 0 || d.term.mayUseReadLeases()
+}
 
-// hear takes in what every call of a client says.
-func hear(r *cache.Registry, c *wire.CacheCall, now time.Duration) {
+// recordAcks passes the registry the acknowledgements that every cache call carries: the client has
+// flushed the data of older terms, and has dropped invalidated entries.
+func recordAcks(r *cache.Registry, c *wire.CacheCall, now time.Duration) {
 	r.Flushed(c.Session, c.Term)
 	r.Acknowledge(c.Session, cache.Lease{Term: c.Term, ID: c.Lease}, c.Dropped, now)
 }
 
-// renew extends a client's lease, or begins one. It counts from receipt here, and is told to the client only if this node
-// led after that.
-func (d *caches) renew(ctx context.Context, c *wire.CacheCall) (a wire.CacheAnswer, err error) {
+// serveRenew extends a client's cache lease, or begins one. The lease counts from the receipt of
+// the call. The client gets it only if this node is confirmed as leader after that.
+func (d *cacheTracker) serveRenew(ctx context.Context, c *wire.CacheCall) (a wire.CacheAnswer, err error) {
 	var lease cache.Lease
 	var granted bool
-	d.with(func(r *cache.Registry, now time.Duration) {
-		hear(r, c, now)
-		lease, granted = d.renewed(r, c.Session, now)
+	d.updateRegistry(func(r *cache.Registry, now time.Duration) {
+		recordAcks(r, c, now)
+		lease, granted = d.renewLease(r, c.Session, now)
 	})
-	backed, err := d.confirm(ctx, c.Session)
+	backed, err := d.confirmLease(ctx, c.Session)
 	if err != nil {
 		return a, err
 	}
-	d.with(func(r *cache.Registry, now time.Duration) {
-		a.Term, a.Lease, a.Granted = lease.Term, lease.ID, granted && backed && d.may(c.Session) && r.Current(c.Session, lease, now)
+	d.updateRegistry(func(r *cache.Registry, now time.Duration) {
+		a.Term, a.Lease = lease.Term, lease.ID
+		a.Granted = granted && backed && d.mayGrantLease(c.Session) && r.Current(c.Session, lease, now)
 	})
 	return a, nil
 }
 
-func (d *caches) renewed(r *cache.Registry, client uint64, now time.Duration) (lease cache.Lease, granted bool) {
-	if !d.may(client) {
+func (d *cacheTracker) renewLease(r *cache.Registry, client uint64, now time.Duration) (lease cache.Lease, granted bool) {
+	if !d.mayGrantLease(client) {
 		return r.Lease(client, now), false
 	}
 	return r.Renew(client, now, now)
 }
 
-// confirm proves that this node led at a moment after the call, and keeps the session alive for longer than the cache
-// lease that it is about to get: so no session that may cache is ever ended for its silence. A member has none; backed reports
-// whether nobody else can be elected before the lease that it is about to get is over.
-func (d *caches) confirm(ctx context.Context, client uint64) (backed bool, err error) {
+// confirmLease proves that this node led at some moment after the call. It also renews the client's
+// session beyond the new cache lease, so a session never expires while its client may cache. A
+// member has no session. For a member, backed reports whether no other leader can be elected before
+// the new cache lease ends.
+func (d *cacheTracker) confirmLease(ctx context.Context, client uint64) (backed bool, err error) {
 	if client&cache.Member != 0 {
-		return d.term.confirmer.lease(ctx)
+		return d.term.confirmer.confirmWithLease(ctx)
 	}
-	answer, err := d.term.leases.keepAlive(ctx, &wire.KeepAlive{Sessions: []uint64{client}})
+	answer, err := d.term.leases.serveKeepAlive(ctx, &wire.KeepAlive{Sessions: []uint64{client}})
 	switch {
 	case err != nil:
 		return false, transport.ErrNotLeader
 	case answer[0] == wire.RenewEnded:
 		return false, fault.ErrSessionExpired
 	case answer[0] != wire.RenewAlive:
-		return false, transport.ErrNotLeader // its end has been decided and may come
+		return false, transport.ErrNotLeader // The leader has decided to end the session.
 	}
 	return true, nil
 }
 
-// fill is renew, and reads an entry that the client may keep if it can be registered. Registration comes before the read. A state
-// that has everything up to a.Index has the same.
-func (d *caches) fill(ctx context.Context, principal string, c *wire.CacheCall) (a wire.CacheAnswer, err error) {
+// serveFill renews the cache lease like serveRenew, and reads one entry. The client may cache the
+// entry if it could be registered. The registration comes before the read. Any state at a.Index or
+// later gives the same answer.
+func (d *cacheTracker) serveFill(
+	ctx context.Context, principal string, c *wire.CacheCall,
+) (a wire.CacheAnswer, err error) {
 	n := d.term.node
 	var lease cache.Lease
 	var granted, keep bool
 	var f cache.Fill
-	d.with(func(r *cache.Registry, now time.Duration) {
-		hear(r, c, now)
-		lease, granted = d.renewed(r, c.Session, now)
+	d.updateRegistry(func(r *cache.Registry, now time.Duration) {
+		recordAcks(r, c, now)
+		lease, granted = d.renewLease(r, c.Session, now)
 		if granted {
 			f, keep = r.Register(c.Session, c.Path, now)
 		}
 	})
 	a.Index = n.Raft.CommitIndex()
-	backed, err := d.confirm(ctx, c.Session)
+	backed, err := d.confirmLease(ctx, c.Session)
 	var root *state.State
 	if err == nil {
 		root, err = n.At(ctx, a.Index)
 	}
 	if err != nil {
-		d.with(func(r *cache.Registry, _ time.Duration) { r.Forget(f) })
+		d.updateRegistry(func(r *cache.Registry, _ time.Duration) { r.Forget(f) })
 		return a, err
 	}
 	a.Answer = cell.Ask(root, wire.Query{Kind: wire.QueryEntry, Path: c.Path, Principal: principal})
-	d.with(func(r *cache.Registry, now time.Duration) {
-		granted = granted && backed && d.may(c.Session)
-		if keep && !(granted && cacheable(root, c.Path, &a.Answer)) {
+	d.updateRegistry(func(r *cache.Registry, now time.Duration) {
+		granted = granted && backed && d.mayGrantLease(c.Session)
+		if keep && !(granted && isCacheable(root, c.Path, &a.Answer)) {
 			keep = false
 			r.Forget(f)
 		}
@@ -345,10 +366,13 @@ func (d *caches) fill(ctx context.Context, principal string, c *wire.CacheCall) 
 	return a, nil
 }
 
-// cacheable reports whether the answer to a fill may be kept. Directories are not, nor files with something below them: whatever comes or goes in one changes
-// it. Nor is absence below a directory that goes by itself when it is empty, for the rights to what is absent are those of
-// the nearest ancestor, and nobody's command names that one when it goes.
-func cacheable(root *state.State, path string, a *wire.Answer) bool {
+// isCacheable reports whether the answer to a fill may be cached. These answers may not:
+//
+//   - a directory, or a file with children, because each new or deleted child changes it;
+//   - "not found" below an ephemeral directory, which disappears when it is empty. The access
+//     rights of a missing entry are those of its nearest ancestor, and no command names that
+//     ancestor when it disappears.
+func isCacheable(root *state.State, path string, a *wire.Answer) bool {
 	if a.Code != command.OK || a.Entry.Stat.Dir || a.Entry.Stat.Children > 0 {
 		return false
 	}
@@ -363,8 +387,9 @@ func cacheable(root *state.State, path string, a *wire.Answer) bool {
 	}
 }
 
-// poll waits until the client has something to drop, or must hear of this term. Its arrival acknowledges what came before.
-func (d *caches) poll(ctx context.Context, c *wire.CacheCall) (a wire.CacheAnswer, err error) {
+// servePoll waits until the client must drop an entry, or must learn of this term. The call also
+// acknowledges the answer to the previous poll.
+func (d *cacheTracker) servePoll(ctx context.Context, c *wire.CacheCall) (a wire.CacheAnswer, err error) {
 	timeout := time.NewTimer(wire.PollTime)
 	defer timeout.Stop()
 	pending := func(r *cache.Registry, now time.Duration) (cache.Lease, []cache.Invalidation) {
@@ -375,8 +400,8 @@ func (d *caches) poll(ctx context.Context, c *wire.CacheCall) (a wire.CacheAnswe
 		return lease, r.Pending(c.Session, lease, after)
 	}
 	var mine chan struct{}
-	d.with(func(r *cache.Registry, now time.Duration) {
-		hear(r, c, now)
+	d.updateRegistry(func(r *cache.Registry, now time.Duration) {
+		recordAcks(r, c, now)
 		if poll := d.mu.polls[c.Session]; poll != nil {
 			close(poll)
 		}
@@ -395,7 +420,7 @@ func (d *caches) poll(ctx context.Context, c *wire.CacheCall) (a wire.CacheAnswe
 	case <-d.term.ctx.Done():
 		err = transport.ErrNotLeader
 	}
-	d.with(func(r *cache.Registry, now time.Duration) {
+	d.updateRegistry(func(r *cache.Registry, now time.Duration) {
 		if d.mu.polls[c.Session] == mine {
 			delete(d.mu.polls, c.Session)
 		}

@@ -54,14 +54,15 @@ func keeps(t *testing.T, term *Term, member raft.ServerID) *wire.CacheAnswer {
 	return a
 }
 
-// Who hands over has all members drop what they keep: each says so, or its lease ends. Caching clients need not.
+// Who hands over has all members drop what they keep: each says so, or its lease ends. Caching
+// clients need not.
 func TestEmptyMembers(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		session := lead.session(sessionLease, true)
 		if _, err := term.Cache(t.Context(), "n0", wire.KindCacheFill, &wire.CacheCall{Session: session, Path: "/f"}); err != nil {
 			t.Fatal(err)
 		}
-		if !term.caches.emptyMembers(t.Context()) {
+		if !term.caches.flushMemberCaches(t.Context()) {
 			t.Error("no member keeps anything, and they are not empty")
 		}
 		held := keeps(t, term, "m1.x")
@@ -75,25 +76,26 @@ func TestEmptyMembers(t *testing.T) {
 			time.Sleep(20 * time.Millisecond)
 			go term.CacheLocally(t.Context(), "m1.x", wire.KindCachePoll, &wire.CacheCall{Term: held.Term, Lease: held.Lease, Dropped: a.Drop[0].Number})
 		})
-		if empty, took := term.caches.emptyMembers(t.Context()), time.Since(began); !empty || took != 40*time.Millisecond {
+		if empty, took := term.caches.flushMemberCaches(t.Context()), time.Since(began); !empty || took != 40*time.Millisecond {
 			t.Errorf("empty: %v after %v, and the member said so after 40ms", empty, took)
 		}
 		keeps(t, term, "m2.x")
 		began = time.Now()
-		if empty, took := term.caches.emptyMembers(t.Context()), time.Since(began); !empty || took != readlease.Time(readlease.Lease(testHeartbeat)) {
+		if empty, took := term.caches.flushMemberCaches(t.Context()), time.Since(began); !empty || took != readlease.Time(readlease.Lease(testHeartbeat)) {
 			t.Errorf("empty: %v after %v with a member that is gone", empty, took)
 		}
 		keeps(t, term, "m3.x")
 		short, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		if term.caches.emptyMembers(short) {
+		if term.caches.flushMemberCaches(short) {
 			t.Error("empty while a member may read")
 		}
 	})
 }
 
-// While leadership is handed over nobody is granted anything, whenever he asked. What was asked before is not kept afterwards
-// either, when the leader stays: the read lease that backs it is over.
+// While leadership is handed over nobody is granted anything, whenever he asked. What was asked
+// before is not kept afterwards either, when the leader stays: the read lease that backs it is
+// over.
 func TestMembersOfRetiredLeader(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		for _, stays := range []bool{false, true} {
@@ -102,24 +104,24 @@ func TestMembersOfRetiredLeader(t *testing.T) {
 			lead.late.Store(int64(20 * time.Millisecond))
 			go func() { early <- ask(t, term, "m1.x", wire.KindCacheFill, wire.CacheCall{Path: "/g"}) }()
 			time.Sleep(30 * time.Millisecond) // a read lease is there, and the answer is not
-			term.retired.Store(true)
+			term.readLeasesSuspended.Store(true)
 			if stays {
 				time.AfterFunc(time.Millisecond, func() { // all is dropped
 					_, _ = term.CacheLocally(t.Context(), "m1.x", wire.KindCachePoll, &wire.CacheCall{Term: held.Term, Lease: held.Lease, Dropped: 100})
 				})
-				if !term.caches.emptyMembers(t.Context()) {
+				if !term.caches.flushMemberCaches(t.Context()) {
 					t.Error("not empty")
 				}
-				term.retired.Store(false)
+				term.readLeasesSuspended.Store(false)
 			}
 			if a := <-early; a.Keep || a.Granted && !stays {
 				t.Errorf("stays %v: what was asked before is granted %v, kept %v", stays, a.Granted, a.Keep)
 			}
-			term.retired.Store(true)
+			term.readLeasesSuspended.Store(true)
 			if a := ask(t, term, "m2.x", wire.KindCacheFill, wire.CacheCall{Path: "/g"}); a.Granted || a.Keep {
 				t.Errorf("granted while retired: %+v", a)
 			}
-			term.retired.Store(false)
+			term.readLeasesSuspended.Store(false)
 			lead.late.Store(0)
 		}
 	})
@@ -143,7 +145,8 @@ func TestMembersNeedReadLease(t *testing.T) {
 	})
 }
 
-// Everything that was applied before the registration is at or below the index by which a member takes the entry.
+// Everything that was applied before the registration is at or below the index by which a member
+// takes the entry.
 func TestFillIndexCoversRegistration(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		for range 10 {

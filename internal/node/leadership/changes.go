@@ -20,37 +20,38 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// steadyHeartbeats is for how many half heartbeats in a row a nonvoter must have had what was committed half a heartbeat
-// earlier before it gets a vote. A voter that lags would be counted for the majority without being able to help it.
-const steadyHeartbeats = 6
+// catchUpChecks is how many checks in a row a nonvoter must pass before it gets a vote. A check
+// runs every half heartbeat, and passes if the nonvoter has the entries that were committed at the
+// previous check. A lagging voter would count for the majority without helping to commit.
+const catchUpChecks = 6
 
-// changer is the cell leader's part in changes of members. There is one for each term, and it lets one change of the
-// configuration begin at a time.
+// memberChanger carries out changes of members on the cell leader. Each term has one. It has a
+// single slot, so only one change of the configuration runs at a time.
 //
-// Since the term's barrier is applied, everything in the log before it is committed; so as long as no change of
-// this changer is under way, raft's latest configuration is committed.
-type changer struct {
-	term  *Term
-	began time.Time // when the term did
-	since time.Time // when its barrier was applied; only for what comes through serve, which is later
+// The term's barrier is applied, so all earlier log entries are committed. Therefore raft's latest
+// configuration is committed whenever the slot is free.
+type memberChanger struct {
+	term             *Term
+	termBegan        time.Time
+	barrierAppliedAt time.Time // set before the term serves its first call
 
-	seen   atomic.Pointer[map[raft.ServerID]Liveness] // the last look at the members; never changed
-	claims claims
-	roster roster
+	liveness atomic.Pointer[map[raft.ServerID]Liveness] // from the last check; the map is immutable
+	requests pendingRequests
+	roster   roster
 
 	mu struct {
 		sync.Mutex
-		busy  string                      // what is under way; "" = nothing
-		begun uint64                      // counts what began
-		last  time.Duration               // Clock.Boot: when the newest change was answered; 0 = there was none
-		ended chan struct{}               // closed when what is under way has ended; nil = nobody waits for that
-		came  map[raft.ServerID]time.Time // when members were taken in, if that was in this term
+		slotHolder string                      // describes the change that holds the slot; "" if the slot is free
+		slotCount  uint64                      // counts how often the slot was taken
+		lastChange time.Duration               // when raft answered the last change, by Clock.Boot; 0 if none
+		slotFreed  chan struct{}               // closed when the slot becomes free; nil if no caller waits
+		addedAt    map[raft.ServerID]time.Time // when members were added, if that was in this term
 	}
 }
 
-// serve does what a call asks for. Its errors follow the rule of three outcomes, transport.ErrNotLeader among those that mean
-// "certainly not".
-func (c *changer) serve(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
+// serveCall carries out a membership call. Its errors follow the rule of three outcomes, and
+// transport.ErrNotLeader means "certainly not done".
+func (c *memberChanger) serveCall(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(c.term.ctx, cancel)()
@@ -59,21 +60,21 @@ func (c *changer) serve(ctx context.Context, q *wire.MemberCall) (*wire.MemberAn
 	var err error
 	switch q.Op {
 	case wire.MemberList:
-		err = c.term.confirmer.confirm(ctx)
+		err = c.term.confirmer.confirmLeadership(ctx)
 	case wire.MemberAdd:
-		state, err = c.add(ctx, q)
+		state, err = c.addMember(ctx, q)
 	case wire.MemberRemove:
-		state, err = c.remove(ctx, raft.ServerID(q.Server))
+		state, err = c.removeMember(ctx, raft.ServerID(q.Server))
 	case wire.MemberTransfer:
-		if c.term.node.Server == raft.ServerID(q.ID) { // else it has been handed over already
+		if c.term.node.Server == raft.ServerID(q.ID) { // Otherwise leadership has been handed over already.
 			err = c.term.HandOver(ctx, raft.ServerID(q.Server), wire.RoomEnough)
 		}
 	case wire.MemberAnnounce:
-		state, err = c.announce(ctx, q)
+		state, err = c.serveAnnounce(ctx, q)
 	case wire.MemberReplace:
-		state, step, err = c.replace(ctx, q)
+		state, step, err = c.serveReplace(ctx, q)
 	case wire.MemberEndSession:
-		state, err = c.term.endSession(ctx, q.Session)
+		state, err = c.term.evictSession(ctx, q.Session)
 	default:
 		err = fmt.Errorf("%w: membership call %d", wire.ErrMessage, q.Op)
 	}
@@ -83,21 +84,22 @@ func (c *changer) serve(ctx context.Context, q *wire.MemberCall) (*wire.MemberAn
 		}
 		return nil, err
 	}
-	a := c.answer(state)
+	a := c.buildAnswer(state)
 	a.Step = step
 	return a, nil
 }
 
-// answer tells how the cell stands.
-func (c *changer) answer(state uint8) *wire.MemberAnswer {
+// buildAnswer returns the answer to a membership call: the given state, and all members with their
+// progress.
+func (c *memberChanger) buildAnswer(state uint8) *wire.MemberAnswer {
 	n := c.term.node
 	a := &wire.MemberAnswer{State: state, Cell: n.Peers.CellID(), Epoch: n.Root().Epoch()}
-	for _, s := range n.nodes() {
+	for _, s := range n.serversWithoutWitness() {
 		m := wire.MemberServer{Server: string(s.ID), Addr: string(s.Address), Voter: s.Suffrage == raft.Voter}
 		if s.ID == n.Server {
 			m.Leader, m.Index = true, n.Root().Index()
 		} else {
-			index, silent := c.contact(s.ID)
+			index, silent := c.lastContact(s.ID)
 			m.Index, m.Silent = index, uint64(max(silent, 0))
 		}
 		a.Servers = append(a.Servers, m)
@@ -105,54 +107,57 @@ func (c *changer) answer(state uint8) *wire.MemberAnswer {
 	return a
 }
 
-// contact gives what a member is known to have in its log, and for how long it has been silent: if it has never answered,
-// since the term began or it was taken in.
-func (c *changer) contact(server raft.ServerID) (index uint64, silent time.Duration) {
+// lastContact returns the last log index that a member is known to have, and how long the member
+// has been silent. If it has never answered, the silence counts from the start of the term, or from
+// when the member was added.
+func (c *memberChanger) lastContact(server raft.ServerID) (index uint64, silent time.Duration) {
 	index, silent, ok := c.term.node.Peers.Matched(server)
 	if ok {
 		return index, silent
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if came, ok := c.mu.came[server]; ok {
-		return index, time.Since(came)
+	if addedAt, ok := c.mu.addedAt[server]; ok {
+		return index, time.Since(addedAt)
 	}
-	return index, time.Since(c.began)
+	return index, time.Since(c.termBegan)
 }
 
-// comes notes that a member is taken in now, so that nobody is told that it has been silent for as long as this node leads.
-func (c *changer) comes(server raft.ServerID, conf raft.Configuration) {
+// recordAdded records that a member is added now, so that its silence is not counted from the start
+// of the term.
+func (c *memberChanger) recordAdded(server raft.ServerID, conf raft.Configuration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	came := map[raft.ServerID]time.Time{server: time.Now()}
-	for _, s := range conf.Servers { // who has gone is forgotten
-		if at, ok := c.mu.came[s.ID]; ok {
-			came[s.ID] = at
+	addedAt := map[raft.ServerID]time.Time{server: time.Now()}
+	for _, s := range conf.Servers { // This drops the records of removed members.
+		if at, ok := c.mu.addedAt[s.ID]; ok {
+			addedAt[s.ID] = at
 		}
 	}
-	c.mu.came = came
+	c.mu.addedAt = addedAt
 }
 
-func stateOf(s raft.Server) uint8 {
+func memberStateOf(s raft.Server) uint8 {
 	if s.Suffrage == raft.Voter {
 		return wire.MemberVoter
 	}
 	return wire.MemberNonvoter
 }
 
-// begin starts a change; only one is under way at a time. It waits for its turn, but not for so long that a call from another member would
-// end before it is answered: then the error is Busy, and the caller asks again.
-func (c *changer) begin(ctx context.Context, what string) error {
-	patience := time.NewTimer(c.term.node.CallTimeout / 2)
-	defer patience.Stop()
+// acquireSlot waits until no other change of members runs, and takes the slot. It returns Busy
+// after half of CallTimeout, so that a call from another member is answered before it times out.
+// That caller then retries.
+func (c *memberChanger) acquireSlot(ctx context.Context, what string) error {
+	timeout := time.NewTimer(c.term.node.CallTimeout / 2)
+	defer timeout.Stop()
 	for {
-		ended, busy := c.claim(what)
+		ended, busy := c.tryAcquireSlot(what)
 		if ended == nil {
 			return nil
 		}
 		select {
 		case <-ended:
-		case <-patience.C:
+		case <-timeout.C:
 			return busy
 		case <-ctx.Done():
 			return busy
@@ -160,94 +165,103 @@ func (c *changer) begin(ctx context.Context, what string) error {
 	}
 }
 
-// claim gives nil if the place was free, and else what is closed when that may be so.
-func (c *changer) claim(what string) (ended <-chan struct{}, busy Busy) {
+// tryAcquireSlot takes the slot for changes of members and returns a nil channel. If the slot is
+// taken, it returns a channel that is closed at the next release.
+func (c *memberChanger) tryAcquireSlot(what string) (ended <-chan struct{}, busy Busy) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.mu.busy != "" {
-		if c.mu.ended == nil {
-			c.mu.ended = make(chan struct{})
+	if c.mu.slotHolder != "" {
+		if c.mu.slotFreed == nil {
+			c.mu.slotFreed = make(chan struct{})
 		}
-		return c.mu.ended, Busy{c.mu.busy}
+		return c.mu.slotFreed, Busy{c.mu.slotHolder}
 	}
-	c.mu.busy = what
-	c.mu.begun++
+	c.mu.slotHolder = what
+	c.mu.slotCount++
 	return nil, Busy{}
 }
 
-func (c *changer) end() {
+func (c *memberChanger) releaseSlot() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.busy = ""
-	if c.mu.ended != nil {
-		close(c.mu.ended)
-		c.mu.ended = nil
+	c.mu.slotHolder = ""
+	if c.mu.slotFreed != nil {
+		close(c.mu.slotFreed)
+		c.mu.slotFreed = nil
 	}
 }
 
-// Busy is the error of a change that did not get its turn in time. Nothing was done, and it is to be asked for again: to other
-// members it looks like transport.ErrNotLeader.
-type Busy struct{ with string }
+// Busy is the error of a change of members that did not get its turn in time. Nothing was done, and
+// the caller should retry. To other members it looks like transport.ErrNotLeader.
+type Busy struct{ runningChange string }
 
 func (e Busy) Error() string {
-	return fmt.Sprintf("%v: one change of members at a time, and %s is under way", fault.ErrConflict, e.with)
+	return fmt.Sprintf("%v: one change of members at a time, and %s is under way", fault.ErrConflict, e.runningChange)
 }
 
 func (Busy) Unwrap() []error { return []error{fault.ErrConflict, transport.ErrNotLeader} }
 
-// committed gives the configuration, and reports whether it is committed.
-func (c *changer) committed() (raft.Configuration, bool) {
+// checkedConfiguration returns raft's latest configuration, and reports whether it is certainly
+// committed.
+func (c *memberChanger) checkedConfiguration() (raft.Configuration, bool) {
 	c.mu.Lock()
-	busy, begun := c.mu.busy != "", c.mu.begun
+	busy, begun := c.mu.slotHolder != "", c.mu.slotCount
 	c.mu.Unlock()
-	conf := c.term.node.configuration()
+	conf := c.term.node.latestConfiguration()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return conf, !busy && c.mu.begun == begun
+	return conf, !busy && c.mu.slotCount == begun
 }
 
-// offer is one change of the configuration, as raft takes it. timeout bounds how long raft may wait before it takes it.
-type offer func(r *raft.Raft, timeout time.Duration) raft.IndexFuture
+// configChange submits one change of the configuration to raft. timeout limits how long the change
+// may wait in raft's queue.
+type configChange func(r *raft.Raft, timeout time.Duration) raft.IndexFuture
 
-// change lets decide look at the configuration, offers raft what it decided, and returns when that is applied here. decide
-// may decide on nothing.
-func (c *changer) change(ctx context.Context, what string, decide func(raft.Configuration) (offer, error)) error {
-	return c.changeBy(ctx, c.term.node.TryGoRaft, what, decide)
+// changeConfig takes the slot, calls decide with the current configuration, and submits the change
+// that decide returns. It returns when this node has applied the change. If decide returns nil,
+// nothing changes.
+func (c *memberChanger) changeConfig(
+	ctx context.Context, what string, decide func(raft.Configuration) (configChange, error),
+) error {
+	return c.changeConfigWith(ctx, c.term.node.TryGoRaft, what, decide)
 }
 
-// changeBy is change with the function that starts the goroutine which waits for raft.
-func (c *changer) changeBy(ctx context.Context, start func(func()) bool, what string, decide func(raft.Configuration) (offer, error)) error {
+// changeConfigWith is changeConfig with a given function to start the goroutine that waits for
+// raft.
+func (c *memberChanger) changeConfigWith(
+	ctx context.Context, start func(func()) bool, what string, decide func(raft.Configuration) (configChange, error),
+) error {
 	n := c.term.node
-	if err := c.begin(ctx, what); err != nil {
+	if err := c.acquireSlot(ctx, what); err != nil {
 		return err
 	}
 	if err := c.awaitOldLeases(ctx); err != nil {
-		c.end()
+		c.releaseSlot()
 		return err
 	}
-	o, err := decide(n.configuration())
+	o, err := decide(n.latestConfiguration())
 	if err == nil && o != nil && ctx.Err() != nil {
 		err = ctx.Err()
 	}
 	if err != nil || o == nil {
-		c.end()
+		c.releaseSlot()
 		return err
 	}
 	done := make(chan error, 1)
 	if !start(func() {
-		voters := n.voters()
+		voters := n.voterIDs()
 		err := n.AwaitFuture(o(n.Raft, n.ElectionTimeout))
 		// Read leases depend on voters alone. When many replicas leave at once, the voters among
 		// them have no time to wait for a lease after each nonvoter.
-		if !n.Diskless || err != nil || !slices.Equal(voters, n.voters()) {
+		if !n.Diskless || err != nil || !slices.Equal(voters, n.voterIDs()) {
 			c.mu.Lock()
-			c.mu.last = n.Clock.Boot()
+			c.mu.lastChange = n.Clock.Boot()
 			c.mu.Unlock()
 		}
-		c.end()
+		c.releaseSlot()
 		done <- err
 	}) {
-		c.end()
+		c.releaseSlot()
 		return transport.ErrNotLeader
 	}
 	select {
@@ -267,40 +281,43 @@ func (c *changer) changeBy(ctx context.Context, start func(func()) bool, what st
 	return fmt.Errorf("%w: %w", fault.ErrUncertain, err)
 }
 
-// add takes a node in as a nonvoter, or brings one that has been taken in to its vote. It may return before the node has
-// what it is to get.
-func (c *changer) add(ctx context.Context, q *wire.MemberCall) (uint8, error) {
+// addMember adds a node as a nonvoter, or promotes a node that was added before. It may return
+// before the node has its vote, and the caller then repeats the call.
+func (c *memberChanger) addMember(ctx context.Context, q *wire.MemberCall) (uint8, error) {
 	n := c.term.node
-	conf := n.configuration()
-	m, known := findNode(conf, q.ID)
+	conf := n.latestConfiguration()
+	m, known := findByNodeID(conf, q.ID)
 	server := raft.ServerID(q.Server)
-	if q.Vote && server == "" && (!known || m.Suffrage != raft.Voter) { // somebody waits for the vote
-		if err := roomToVote(conf); err != nil {
+	if q.Vote && server == "" && (!known || m.Suffrage != raft.Voter) { // The caller waits for the vote.
+		if err := checkVoterLimit(conf); err != nil {
 			return 0, err
 		}
 	}
-	var level uint32 // of a node that is new
+	var level uint32 // the feature level of a new node
 	if !known || server == "" {
-		// Who is there? The answer also proves that the address is right, and that a certificate is a server's.
-		there, fresh, has, err := c.inspect(ctx, q.ID, q.Addr)
+		// Ask which node listens at the address. The answer also proves that the address is right,
+		// and that the node's certificate is valid for servers.
+		found, fresh, foundLevel, err := c.identifyNode(ctx, q.ID, q.Addr)
 		switch {
-		case err != nil && known: // a member that is down stays what it is
+		case err != nil && known: // A member that is down keeps its membership.
 		case err != nil:
 			return 0, err
-		case !known && server != "" && server != there:
-			return 0, fmt.Errorf("%w: %s answers at %s, not %s", fault.ErrWrongCell, there, q.Addr, server)
+		case !known && server != "" && server != found:
+			return 0, fmt.Errorf("%w: %s answers at %s, not %s", fault.ErrWrongCell, found, q.Addr, server)
 		case !known && !fresh:
-			return 0, fmt.Errorf("%w: node %s at %s is not fresh, or was opened without Join; give it an empty directory and Join", fault.ErrWrongCell, q.ID, q.Addr)
+			return 0, fmt.Errorf("%w: node %s at %s is not fresh, or was opened without Join; "+
+				"give it an empty directory and Join",
+				fault.ErrWrongCell, q.ID, q.Addr)
 		default:
-			server, level = there, has
+			server, level = found, foundLevel
 		}
 	}
-	if known && server != "" && server != m.ID { // a fresh disk under the ID of a member
-		has, err := c.replaceDisk(ctx, m, server, q.Addr)
+	if known && server != "" && server != m.ID { // A fresh disk has the ID of a member.
+		foundLevel, err := c.replaceDisk(ctx, m, server, q.Addr)
 		if err != nil {
 			return 0, err
 		}
-		known, level = false, has
+		known, level = false, foundLevel
 	}
 	switch {
 	case !known:
@@ -308,66 +325,80 @@ func (c *changer) add(ctx context.Context, q *wire.MemberCall) (uint8, error) {
 		if err := c.freeAddress(ctx, server, addr, level); err != nil {
 			return 0, err
 		}
-		err := c.change(ctx, "taking in "+q.ID, func(conf raft.Configuration) (offer, error) {
-			if s, ok := findNode(conf, q.ID); ok {
+		err := c.changeConfig(ctx, "taking in "+q.ID, func(conf raft.Configuration) (configChange, error) {
+			if s, ok := findByNodeID(conf, q.ID); ok {
 				if s.ID != server {
 					return nil, ErrOtherDisk(q.ID)
 				}
 				return nil, nil
 			}
-			if err := c.canJoin(conf, server, addr, level); err != nil {
+			if err := c.checkCanJoin(conf, server, addr, level); err != nil {
 				return nil, err
 			}
-			c.comes(server, conf)
+			c.recordAdded(server, conf)
 			return func(r *raft.Raft, timeout time.Duration) raft.IndexFuture {
 				return r.AddNonvoter(server, addr, 0, timeout)
 			}, nil
 		})
 		return wire.MemberNonvoter, err
 	case !q.Vote || m.Suffrage == raft.Voter:
-		return stateOf(m), nil
+		return memberStateOf(m), nil
 	}
-	c.claims.asksForVote(m.ID)
+	c.requests.recordVoteRequest(m.ID)
 	if n.Diskless && q.Server != "" {
 		return c.noteVoteRequest(ctx, conf, m.ID)
 	}
-	return c.promote(ctx, m)
+	return c.promoteNonvoter(ctx, m)
 }
 
-// canJoin returns why a node cannot become a member, or nil. The answer stays true while the change that asked is under way.
-func (c *changer) canJoin(conf raft.Configuration, server raft.ServerID, addr raft.ServerAddress, level uint32) error {
+// checkCanJoin returns the reason why a node cannot become a member, or nil. The result stays valid
+// while the caller holds the slot.
+func (c *memberChanger) checkCanJoin(
+	conf raft.Configuration, server raft.ServerID, addr raft.ServerAddress, level uint32,
+) error {
 	id := transport.NodeID(server)
 	for _, s := range conf.Servers {
 		if rule.Everywhere(string(s.Address)) {
-			return fmt.Errorf("%w: member %s is known by the address %s, at which others cannot dial it; open it again with Advertise", fault.ErrConflict, transport.NodeID(s.ID), s.Address)
+			return fmt.Errorf("%w: member %s is known by the address %s, at which others cannot dial it; "+
+				"open it again with Advertise",
+				fault.ErrConflict, transport.NodeID(s.ID), s.Address)
 		}
 	}
-	// The level is not raised while a change has its place, so this stays true.
+	// The feature level is not raised while a change holds the slot, so this check stays valid.
 	if need := c.term.node.Root().Level(); level < need {
-		return fmt.Errorf("%w: the cell uses feature level %d, and the release of %s knows those up to %d; open it with the release that the members run", fault.ErrConflict, need, id, level)
+		return fmt.Errorf("%w: the cell uses feature level %d, and the release of %s knows those up to %d; "+
+			"open it with the release that the members run",
+			fault.ErrConflict, need, id, level)
 	}
-	if other, ok := findAddr(conf, addr); ok {
-		return fmt.Errorf("%w: %s is the address of member %s; remove that first, if %s takes its place", fault.ErrConflict, addr, transport.NodeID(other.ID), id)
+	if other, ok := findByAddr(conf, addr); ok {
+		return fmt.Errorf("%w: %s is the address of member %s; remove that first, if %s takes its place",
+			fault.ErrConflict, addr, transport.NodeID(other.ID), id)
 	}
-	// Half of what members take, so that addresses can still change.
+	// Allow only half of the size that members accept, so that addresses can still get longer.
 	if size := len(raft.EncodeConfiguration(conf)) + len(server) + len(addr); size > transport.MaxConfiguration/2 {
-		return fmt.Errorf("%w: %d members with names and addresses of %d bytes, at most %d are allowed; remove one first", fault.ErrOverloaded, len(conf.Servers), size, transport.MaxConfiguration/2)
+		return fmt.Errorf("%w: %d members with names and addresses of %d bytes, at most %d are allowed; "+
+			"remove one first",
+			fault.ErrOverloaded, len(conf.Servers), size, transport.MaxConfiguration/2)
 	}
 	return nil
 }
 
-// inspect is visit with a shorter answer. fresh means that the node belongs to no cell and waits to be taken in.
-func (c *changer) inspect(ctx context.Context, id, addr string) (server raft.ServerID, fresh bool, level uint32, err error) {
-	a, level, err := c.visit(ctx, id, addr)
+// identifyNode is probeNode with a shorter result. fresh means that the node belongs to no cell and
+// waits to be added.
+func (c *memberChanger) identifyNode(
+	ctx context.Context, id, addr string,
+) (server raft.ServerID, fresh bool, level uint32, err error) {
+	a, level, err := c.probeNode(ctx, id, addr)
 	return a.Server, a.Joins, level, err
 }
 
-// visit asks who listens at addr. It fails unless that is node id, of a cell of this name.
-func (c *changer) visit(ctx context.Context, id, addr string) (a FoundAnswer, level uint32, err error) {
+// probeNode asks the node at addr about itself. It fails unless that node has the given ID and this
+// cell's name.
+func (c *memberChanger) probeNode(ctx context.Context, id, addr string) (a FoundAnswer, level uint32, err error) {
 	n := c.term.node
 	ctx, cancel := context.WithTimeout(ctx, n.CallTimeout/2)
 	defer cancel()
-	who, b, err := n.Peers.CallAddr(ctx, addr, wire.KindFound, nil)
+	peer, b, err := n.Peers.CallAddr(ctx, addr, wire.KindFound, nil)
 	if err != nil {
 		return FoundAnswer{}, 0, fmt.Errorf("node %s at %s: %w", id, addr, err)
 	}
@@ -376,19 +407,21 @@ func (c *changer) visit(ctx context.Context, id, addr string) (a FoundAnswer, le
 	case err != nil:
 		return FoundAnswer{}, 0, fmt.Errorf("node %s at %s: %w", id, addr, err)
 	case a.Cell != n.Cell:
-		return FoundAnswer{}, 0, fmt.Errorf("%w: the node at %s belongs to cell %q, not %q", fault.ErrWrongCell, addr, a.Cell, n.Cell)
-	case a.ID != id || who.ID != id || a.Server != who.Server || transport.NodeID(a.Server) != id:
-		return FoundAnswer{}, 0, fmt.Errorf("%w: node %q answers at %s, not %q", fault.ErrWrongCell, a.ID, addr, id)
+		return FoundAnswer{}, 0, fmt.Errorf("%w: the node at %s belongs to cell %q, not %q",
+			fault.ErrWrongCell, addr, a.Cell, n.Cell)
+	case a.ID != id || peer.ID != id || a.Server != peer.Server || transport.NodeID(a.Server) != id:
+		return FoundAnswer{}, 0, fmt.Errorf("%w: node %q answers at %s, not %q",
+			fault.ErrWrongCell, a.ID, addr, id)
 	}
-	return a, who.Level, nil
+	return a, peer.Level, nil
 }
 
-// promote gives a nonvoter its vote once it keeps up.
-func (c *changer) promote(ctx context.Context, m raft.Server) (uint8, error) {
-	if ok, err := c.keepsUp(ctx, m.ID); err != nil || !ok {
+// promoteNonvoter gives a nonvoter a vote once it has caught up with the log.
+func (c *memberChanger) promoteNonvoter(ctx context.Context, m raft.Server) (uint8, error) {
+	if ok, err := c.awaitCaughtUp(ctx, m.ID); err != nil || !ok {
 		return wire.MemberNonvoter, err
 	}
-	err := c.change(ctx, "the vote of "+transport.NodeID(m.ID), func(conf raft.Configuration) (offer, error) {
+	err := c.changeConfig(ctx, "the vote of "+transport.NodeID(m.ID), func(conf raft.Configuration) (configChange, error) {
 		now, ok := FindServer(conf, m.ID)
 		switch {
 		case !ok:
@@ -396,16 +429,16 @@ func (c *changer) promote(ctx context.Context, m raft.Server) (uint8, error) {
 		case now.Suffrage == raft.Voter:
 			return nil, nil
 		}
-		return voteFor(now), roomToVote(conf)
+		return promotionOf(now), checkVoterLimit(conf)
 	})
 	return wire.MemberVoter, err
 }
 
-// RoomToVote reports whether a cell of this configuration can take one voter more.
-func RoomToVote(conf raft.Configuration) bool { return roomToVote(conf) == nil }
+// RoomToVote reports whether a cell with this configuration can take one more voter.
+func RoomToVote(conf raft.Configuration) bool { return checkVoterLimit(conf) == nil }
 
-// roomToVote refuses one voter more than a cell may have.
-func roomToVote(conf raft.Configuration) error {
+// checkVoterLimit returns an error if the cell already has the greatest allowed number of voters.
+func checkVoterLimit(conf raft.Configuration) error {
 	voters := 0
 	for _, s := range conf.Servers {
 		if s.Suffrage == raft.Voter {
@@ -413,16 +446,19 @@ func roomToVote(conf raft.Configuration) error {
 		}
 	}
 	if voters >= rule.VotersMax {
-		return fmt.Errorf("%w: the cell has %d voters, and more than %d only make it slow; take it as a nonvoter, or remove a voter first", fault.ErrConflict, voters, rule.VotersMax)
+		return fmt.Errorf("%w: the cell has %d voters, and more than %d only make it slow; "+
+			"take it as a nonvoter, or remove a voter first",
+			fault.ErrConflict, voters, rule.VotersMax)
 	}
 	return nil
 }
 
-// keepsUp waits until a nonvoter has caught up and stayed so. After about half a call's time it gives up for now.
+// awaitCaughtUp waits until a nonvoter has caught up with the log and has kept up for a while. It
+// returns false after half of CallTimeout.
 //
-// It writes an entry first. A nonvoter whose disk hangs has caught up all the same while nothing is written, and its vote
-// might be needed for everything from then on.
-func (c *changer) keepsUp(ctx context.Context, server raft.ServerID) (bool, error) {
+// It writes an entry first. While nothing is written, even a nonvoter with a hanging disk looks
+// caught up, and after the promotion every commit may need its vote.
+func (c *memberChanger) awaitCaughtUp(ctx context.Context, server raft.ServerID) (bool, error) {
 	n := c.term.node
 	if !n.Log.Decide(ctx, &command.Command{Kind: command.KindBarrier}) {
 		return false, transport.ErrNotLeader
@@ -430,13 +466,13 @@ func (c *changer) keepsUp(ctx context.Context, server raft.ServerID) (bool, erro
 	r := n.Raft
 	heartbeat := time.NewTicker(n.HeartbeatTimeout / 2)
 	defer heartbeat.Stop()
-	enough := time.NewTimer(n.CallTimeout / 2)
-	defer enough.Stop()
+	timeout := time.NewTimer(n.CallTimeout / 2)
+	defer timeout.Stop()
 	due := r.CommitIndex()
-	for steady := 0; steady < steadyHeartbeats; {
+	for steady := 0; steady < catchUpChecks; {
 		select {
 		case <-heartbeat.C:
-		case <-enough.C:
+		case <-timeout.C:
 			return false, nil
 		case <-ctx.Done():
 			return false, ctx.Err()
@@ -452,51 +488,52 @@ func (c *changer) keepsUp(ctx context.Context, server raft.ServerID) (bool, erro
 	return true, nil
 }
 
-// voteFor gives a member a vote.
-func voteFor(m raft.Server) offer {
+// promotionOf returns the change that gives a member a vote.
+func promotionOf(m raft.Server) configChange {
 	return func(r *raft.Raft, timeout time.Duration) raft.IndexFuture {
 		return r.AddVoter(m.ID, m.Address, 0, timeout)
 	}
 }
 
-// removalOf removes a member.
-func removalOf(server raft.ServerID) offer {
+// removalOf returns the change that removes a member.
+func removalOf(server raft.ServerID) configChange {
 	return func(r *raft.Raft, timeout time.Duration) raft.IndexFuture {
 		return r.RemoveServer(server, 0, timeout)
 	}
 }
 
-// remove removes a server, unless the rest could not decide anything any more. A new leader first gives everybody the time
-// to answer it.
-func (c *changer) remove(ctx context.Context, server raft.ServerID) (uint8, error) {
+// removeMember removes a server, unless no majority of the remaining voters answers. A new leader
+// first gives all voters time to answer.
+func (c *memberChanger) removeMember(ctx context.Context, server raft.ServerID) (uint8, error) {
 	n := c.term.node
 	if n.Diskless && n.Leaves(server) {
-		if err := c.prepareToLose(ctx, server); err != nil {
+		if err := c.prepareForLeaver(ctx, server); err != nil {
 			return 0, err
 		}
 	}
 	if server == n.Server {
 		// A leader that removes itself would leave the others to find out that it is gone.
-		if _, others := witness.In(n.configuration(), server); len(others) == 0 {
+		if _, others := witness.In(n.latestConfiguration(), server); len(others) == 0 {
 			return 0, errLastVoter(server)
 		}
 		if err := c.term.HandOver(ctx, "", wire.RoomNone); err != nil {
 			return 0, fmt.Errorf("%s leads the cell and cannot hand over: %w", transport.NodeID(server), err)
 		}
-		return 0, transport.ErrNotLeader // the next one does it
+		return 0, transport.ErrNotLeader // The next leader removes this node.
 	}
 	done := c.term.reserveWitness(ctx, server)
 	defer done()
 	for {
-		early := false // to say who is silent
-		err := c.change(ctx, "removing "+transport.NodeID(server), func(conf raft.Configuration) (offer, error) {
+		early := false // The term is too young to know which voters are silent.
+		what := "removing " + transport.NodeID(server)
+		err := c.changeConfig(ctx, what, func(conf raft.Configuration) (configChange, error) {
 			m, ok := FindServer(conf, server)
 			if !ok {
 				return nil, nil
 			}
 			if m.Suffrage == raft.Voter {
-				if err := c.canLose(conf, server); err != nil {
-					early = errors.Is(err, fault.ErrNoQuorum) && time.Since(c.since) < n.Peers.Silence()
+				if err := c.checkMajorityWithout(conf, server); err != nil {
+					early = errors.Is(err, fault.ErrNoQuorum) && time.Since(c.barrierAppliedAt) < n.Peers.Silence()
 					return nil, err
 				}
 			}
@@ -512,11 +549,14 @@ func (c *changer) remove(ctx context.Context, server raft.ServerID) (uint8, erro
 }
 
 func errLastVoter(server raft.ServerID) error {
-	return fmt.Errorf("%w: %s is the last voter; give another member a vote first, or close the node and remove its directory", fault.ErrConflict, transport.NodeID(server))
+	return fmt.Errorf("%w: %s is the last voter; give another member a vote first, "+
+		"or close the node and remove its directory",
+		fault.ErrConflict, transport.NodeID(server))
 }
 
-// canLose judges whether the cell can do without a voter: of those that would be left, a majority must answer now.
-func (c *changer) canLose(conf raft.Configuration, server raft.ServerID) error {
+// checkMajorityWithout returns an error unless a majority of the voters other than server answers
+// now.
+func (c *memberChanger) checkMajorityWithout(conf raft.Configuration, server raft.ServerID) error {
 	n := c.term.node
 	left, alive, silent := 0, 0, ""
 	for _, s := range conf.Servers {
@@ -534,59 +574,10 @@ func (c *changer) canLose(conf raft.Configuration, server raft.ServerID) error {
 	case left == 0:
 		return errLastVoter(server)
 	case alive < left/2+1:
-		return fmt.Errorf("%w: of the %d voters left without %s only %d would answer, which is no majority (silent:%s); bring one of those back or remove it first; if they are lost for good, close all nodes and use Recover on one", fault.ErrNoQuorum, left, transport.NodeID(server), alive, silent)
+		return fmt.Errorf("%w: of the %d voters left without %s only %d would answer, "+
+			"which is no majority (silent:%s); bring one of those back or remove it first; "+
+			"if they are lost for good, close all nodes and use Recover on one",
+			fault.ErrNoQuorum, left, transport.NodeID(server), alive, silent)
 	}
 	return nil
-}
-
-// announce tells a node whether it is a member, and notes a new address of it.
-//
-// "Removed" is final, so it must be true: the configuration was committed under this leader after the question came, and
-// the confirm round proves that no later leader, which might have taken the node in, existed by then.
-func (c *changer) announce(ctx context.Context, q *wire.MemberCall) (uint8, error) {
-	n := c.term.node
-	if q.Cell != n.Peers.CellID() {
-		return 0, fmt.Errorf("%w: cell %x, not %x", fault.ErrWrongCell, n.Peers.CellID(), q.Cell)
-	}
-	conf, committed := c.committed()
-	if err := c.term.confirmer.confirm(ctx); err != nil {
-		return 0, err
-	}
-	m, ok := FindServer(conf, raft.ServerID(q.Server))
-	switch {
-	case !ok && committed:
-		return wire.MemberRemoved, nil
-	case !ok:
-		return wire.MemberUnsettled, nil
-	case q.Addr == "" || string(m.Address) == q.Addr:
-		return stateOf(m), nil
-	}
-	there, _, _, err := c.inspect(ctx, transport.NodeID(m.ID), q.Addr)
-	if err != nil {
-		return 0, err
-	}
-	if there != m.ID {
-		return 0, ErrOtherDisk(transport.NodeID(m.ID))
-	}
-	return stateOf(m), c.change(ctx, "the new address of "+transport.NodeID(m.ID), func(conf raft.Configuration) (offer, error) {
-		now, ok := FindServer(conf, m.ID)
-		if !ok || string(now.Address) == q.Addr {
-			return nil, nil
-		}
-		to := raft.ServerAddress(q.Addr)
-		if other, ok := findAddr(conf, to); ok {
-			// This node has just answered there, so the other has moved too. Two that changed places would wait for each
-			// other for ever; now it has no address until it tells the new one, and this one asks again.
-			now, to = other, raft.ServerAddress("moved/"+other.ID)
-		}
-		if err := c.term.node.Peers.AwaitRaft(ctx, now.ID); err != nil {
-			return nil, err
-		}
-		return func(r *raft.Raft, timeout time.Duration) raft.IndexFuture {
-			if now.Suffrage == raft.Voter {
-				return r.AddVoter(now.ID, to, 0, timeout)
-			}
-			return r.AddNonvoter(now.ID, to, 0, timeout)
-		}, nil
-	})
 }

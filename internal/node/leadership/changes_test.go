@@ -24,8 +24,8 @@ func announceOf(term *Term, server raft.ServerID, d time.Duration) (*wire.Member
 	})
 }
 
-// A leader that was deposed without knowing it may not know a node that its successor took in. It must not tell that node
-// that it was removed, which would be final.
+// A leader that was deposed without knowing it may not know a node that its successor took in. It
+// must not tell that node that it was removed, which would be final.
 func TestOnlyALeaderSaysRemoved(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
 		l := lead.term.Load()
@@ -43,13 +43,13 @@ func TestOnlyALeaderSaysRemoved(t *testing.T) {
 func TestRemovedOnlyWhenCommitted(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
 		l := lead.term.Load()
-		if err := l.changer.begin(t.Context(), "a test"); err != nil {
+		if err := l.changer.acquireSlot(t.Context(), "a test"); err != nil {
 			t.Fatal(err)
 		}
 		if a, err := announceOf(l, "n9.gone", time.Minute); err != nil || a.State != wire.MemberUnsettled {
 			t.Errorf("while a change is under way: %+v, %v", a, err)
 		}
-		l.changer.end()
+		l.changer.releaseSlot()
 		if a, err := announceOf(l, "n9.gone", time.Minute); err != nil || a.State != wire.MemberRemoved {
 			t.Errorf("after it: %+v, %v", a, err)
 		}
@@ -66,7 +66,7 @@ func TestTransferAsksForRoom(t *testing.T) {
 		if to == lead {
 			to = b.nodes[1]
 		}
-		if err := term.confirmer.confirm(t.Context()); err != nil {
+		if err := term.confirmer.confirmLeadership(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		to.room.Store(int32(wire.RoomLow))
@@ -87,8 +87,8 @@ func TestTransferAsksForRoom(t *testing.T) {
 	})
 }
 
-// Who changes members waits for his turn. What was not done when his time is over says what it waited for, and is asked for
-// again by another member.
+// Who changes members waits for his turn. What was not done when his time is over says what it
+// waited for, and is asked for again by another member.
 func TestChangesTakeTurns(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		term := lead.term.Load()
@@ -96,7 +96,7 @@ func TestChangesTakeTurns(t *testing.T) {
 		if gone == lead {
 			gone = b.nodes[1]
 		}
-		if err := term.changer.begin(t.Context(), "a test"); err != nil {
+		if err := term.changer.acquireSlot(t.Context(), "a test"); err != nil {
 			t.Fatal(err)
 		}
 		remove := func(d time.Duration) error {
@@ -115,17 +115,18 @@ func TestChangesTakeTurns(t *testing.T) {
 				t.Errorf("it waited for %v of %v", took, d)
 			}
 		}
-		time.AfterFunc(time.Second, term.changer.end)
+		time.AfterFunc(time.Second, term.changer.releaseSlot)
 		if err := remove(time.Minute); err != nil {
 			t.Errorf("in its turn: %v", err)
 		}
-		if _, ok := FindServer(lead.configuration(), gone.Server); ok {
+		if _, ok := FindServer(lead.latestConfiguration(), gone.Server); ok {
 			t.Error("it is still a member")
 		}
 	})
 }
 
-// A voter dies while another node gets its vote: the round that waits for the dead one ends by the yes of the new one.
+// A voter dies while another node gets its vote: the round that waits for the dead one ends by the
+// yes of the new one.
 func TestRoundIsJudgedByNewConfiguration(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		var others []*testNode
@@ -141,7 +142,7 @@ func TestRoundIsJudgedByNewConfiguration(t *testing.T) {
 		}
 		dead.partition(true)
 		confirmed := make(chan error, 1)
-		go func() { confirmed <- lead.term.Load().confirmer.confirm(t.Context()) }()
+		go func() { confirmed <- lead.term.Load().confirmer.confirmLeadership(t.Context()) }()
 		synctest.Wait()
 		if err := lead.Raft.AddVoter(comes.Server, server.Address, 0, 0).Error(); err != nil {
 			t.Fatal(err)

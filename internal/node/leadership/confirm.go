@@ -18,51 +18,54 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// confirmer proves, again and again, that this node still leads its cell.
+// confirmer runs the confirm rounds (quorum checks) that prove that this node still leads its cell.
 //
-// A round asks every voter of the latest configuration "is T your current term?" and ends well when a majority, this
-// node included, has said yes to a question asked after the round began. A caller joins a round that has not
-// begun, so every yes was said after the call.
+// A round asks every voter of the latest configuration "is T your current term?". It succeeds when
+// a majority, including this node, has said yes to a question that was sent after the round began.
+// A caller joins a round that has not begun yet, so every yes was said after the call.
 //
-// Why that proves leadership at the moment of joining: a voter adopts a newer term before it votes in it. Had a leader
-// of a newer term been elected before the round began, a majority would have adopted that term, and would have shared
-// at least one voter with the majority that said yes. raft.VerifyLeader gives no such proof: it counts answers to
-// questions asked before, and answers of nonvoters.
+// This proves leadership at the moment of joining, because a voter adopts a newer term before it
+// votes in that term. If a leader of a newer term had been elected before the round began, a
+// majority would have adopted that term. That majority would share a voter with the majority that
+// said yes. raft.VerifyLeader gives no such proof: it counts answers to earlier questions, and
+// answers of nonvoters.
 //
-// A member may get or lose its vote during a round. The round is then judged by the new configuration: see recount.
+// A member may get or lose its vote during a round. The round is then counted by the new
+// configuration; see recountRound.
 type confirmer struct {
 	term *Term
-	wake chan struct{} // cap 1: next is not nil
+	wake chan struct{} // cap 1: callers wait for the next round
 
 	mu struct {
 		sync.Mutex
-		next    *round // gathers those who come
-		current *round // being confirmed
-		number  uint64 // of the newest round that began
-		leased  bool   // a round has asked for read leases
-		retired uint64 // rounds up to this number back no lease: see Term.retire
-		peers   map[raft.ServerID]*confirmPeer
+		next           *confirmRound // the round that new callers join; nil if no caller waits
+		current        *confirmRound // the round that is running
+		number         uint64        // the number of the newest round that began
+		leaseRequested bool          // some round of this term has asked for read leases
+		suspendedUpTo  uint64        // rounds up to this number back no read lease
+		peers          map[raft.ServerID]*confirmPeer
 	}
 }
 
-// round is one confirmation. err is set before done is closed.
-type round struct {
-	number     uint64
-	started    time.Duration // Clock.Boot when it began
-	readLease  bool          // voters are asked for read leases as well
-	readLeases int           // that are still needed for a lease
-	missing    int           // yeses still needed
-	yes        map[raft.ServerID]bool
-	quorum     chan struct{} // closed when missing reaches 0
-	done       chan struct{}
-	err        error
+// confirmRound is one quorum check of this node's leadership. err is set before done is closed.
+type confirmRound struct {
+	number          uint64
+	started         time.Duration          // when the round began, by Clock.Boot
+	wantsReadLease  bool                   // the voters are also asked to promise a read lease
+	missingPromises int                    // how many more promises a read lease needs
+	missingAcks     int                    // how many more voters must confirm the term
+	acked           map[raft.ServerID]bool // for each voter of the round, whether it has confirmed
+	quorum          chan struct{}          // closed when missingAcks reaches 0
+	done            chan struct{}
+	err             error
 }
 
-// confirmPeer asks one voter, one question at a time, so that a slow voter is never asked more than once at once.
+// confirmPeer is the state of the goroutine that asks one voter. It sends one question at a time,
+// so questions never pile up at a slow voter.
 type confirmPeer struct {
-	id   raft.ServerID
-	wake chan struct{} // cap 1: a round has begun
-	room atomic.Int32  // what its disk has room for, as it said last; negative: it has not said
+	id       raft.ServerID
+	wake     chan struct{} // cap 1: a round has begun
+	diskRoom atomic.Int32  // the wire.Room that the voter reported last; negative if none
 }
 
 func newConfirmer(t *Term) *confirmer {
@@ -71,39 +74,41 @@ func newConfirmer(t *Term) *confirmer {
 	return c
 }
 
-// confirm joins the next round and waits for its end. It returns transport.ErrNotLeader, or ctx's error.
-func (c *confirmer) confirm(ctx context.Context) error {
-	_, err := c.join(ctx, false)
+// confirmLeadership joins the next confirm round and waits for its end. If the round fails, it
+// returns transport.ErrNotLeader or the error of ctx.
+func (c *confirmer) confirmLeadership(ctx context.Context) error {
+	_, err := c.joinNextRound(ctx, false)
 	return err
 }
 
-// lease is confirm that also asks the voters for a read lease. backed means that nobody else can be elected for readlease.Lease, counted
-// from the call.
-func (c *confirmer) lease(ctx context.Context) (backed bool, err error) {
-	r, err := c.join(ctx, c.term.leasing())
+// confirmWithLease is like confirmLeadership, but also asks the voters for a read lease. backed
+// means that no other leader can be elected for readlease.Lease, counted from the call.
+func (c *confirmer) confirmWithLease(ctx context.Context) (backed bool, err error) {
+	r, err := c.joinNextRound(ctx, c.term.mayUseReadLeases())
 	if err != nil {
 		return false, err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.backs(r), nil
+	return c.backsReadLease(r), nil
 }
 
-// backs reports whether r, which ended well, backs leases. Called with mu held.
-func (c *confirmer) backs(r *round) bool {
-	return r.readLease && r.readLeases <= 0 && r.number > c.mu.retired && c.term.leasing()
+// backsReadLease reports whether the successful round r gives this leader a read lease. The caller
+// holds c.mu.
+func (c *confirmer) backsReadLease(r *confirmRound) bool {
+	return r.wantsReadLease && r.missingPromises <= 0 && r.number > c.mu.suspendedUpTo && c.term.mayUseReadLeases()
 }
 
-// join waits for the end of the next round.
-func (c *confirmer) join(ctx context.Context, readLease bool) (*round, error) {
+// joinNextRound adds the caller to the next confirm round, and waits for the end of that round.
+func (c *confirmer) joinNextRound(ctx context.Context, readLease bool) (*confirmRound, error) {
 	c.mu.Lock()
 	r := c.mu.next
 	if r == nil {
-		r = &round{quorum: make(chan struct{}), done: make(chan struct{})}
+		r = &confirmRound{quorum: make(chan struct{}), done: make(chan struct{})}
 		c.mu.next = r
 		life.Wake(c.wake)
 	}
-	r.readLease = r.readLease || readLease
+	r.wantsReadLease = r.wantsReadLease || readLease
 	c.mu.Unlock()
 	select {
 	case <-r.done:
@@ -115,28 +120,28 @@ func (c *confirmer) join(ctx context.Context, readLease bool) (*round, error) {
 	}
 }
 
-// run begins rounds, one after the other, until the term ends.
-func (c *confirmer) run() {
+// runRounds runs confirm rounds, one at a time, until the term ends.
+func (c *confirmer) runRounds() {
 	for {
 		select {
 		case <-c.wake:
 		case <-c.term.ctx.Done():
 			return
 		}
-		r := c.begin()
+		r := c.beginRound()
 		if r == nil {
 			continue
 		}
-		c.await(r)
-		// Our own yes, said at the end: it is the latest of them all.
+		c.awaitQuorum(r)
+		// This node confirms its own term at the end of the round, after all other voters.
 		if !c.term.Stands() {
 			r.err = transport.ErrNotLeader
 		} else {
 			c.term.node.Led(r.started)
 		}
 		c.mu.Lock()
-		if r.err == nil && c.backs(r) {
-			c.term.leased.Store(int64(r.started + readlease.Lease(c.term.node.HeartbeatTimeout)))
+		if r.err == nil && c.backsReadLease(r) {
+			c.term.readLeaseUntil.Store(int64(r.started + readlease.Lease(c.term.node.HeartbeatTimeout)))
 		}
 		c.mu.current = nil
 		c.mu.Unlock()
@@ -144,8 +149,9 @@ func (c *confirmer) run() {
 	}
 }
 
-// begin turns the gathering round into the current one and asks the voters.
-func (c *confirmer) begin() *round {
+// beginRound makes the next round the current one, and wakes the goroutines that ask the voters. It
+// returns nil if no caller waits.
+func (c *confirmer) beginRound() *confirmRound {
 	c.mu.Lock()
 	r := c.mu.next
 	if r == nil {
@@ -155,44 +161,47 @@ func (c *confirmer) begin() *round {
 	c.mu.next = nil
 	c.mu.number++
 	r.number = c.mu.number
-	c.mu.leased = c.mu.leased || r.readLease
+	c.mu.leaseRequested = c.mu.leaseRequested || r.wantsReadLease
 	c.mu.Unlock()
-	// Before the look at the configuration, and mu.leased is set before both: see changer.awaitOldLeases.
+	// The order matters: set mu.leaseRequested, read the clock, and then read the configuration.
+	// See memberChanger.awaitOldLeases.
 	r.started = c.term.node.Clock.Boot()
-	voters := c.term.node.voters()
+	voters := c.term.node.voterIDs()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r.yes = make(map[raft.ServerID]bool, len(voters))
-	r.missing = len(voters)/2 + 1
-	r.readLeases = r.missing
+	r.acked = make(map[raft.ServerID]bool, len(voters))
+	r.missingAcks = len(voters)/2 + 1
+	r.missingPromises = r.missingAcks
 	c.mu.current = r
 	self := c.term.node.Server
 	for _, id := range voters {
 		if id == self {
-			c.countLocked(r, id, r.readLease && c.term.node.ReadLease.Promise(c.readLeaseTime(), c.term.number, r.number))
+			promised := r.wantsReadLease && c.term.node.ReadLease.Promise(c.readLeaseTime(), c.term.number, r.number)
+			c.countAckLocked(r, id, promised)
 			continue
 		}
-		r.yes[id] = false // a voter of this round
-		c.wakeLocked(id)
+		r.acked[id] = false // This marks id as a voter of the round.
+		c.wakePeerLocked(id)
 	}
 	return r
 }
 
-// wakeLocked has a voter asked. Called with mu held.
-func (c *confirmer) wakeLocked(id raft.ServerID) {
+// wakePeerLocked wakes the goroutine that asks a voter, and starts it if necessary. The caller
+// holds c.mu.
+func (c *confirmer) wakePeerLocked(id raft.ServerID) {
 	peer := c.mu.peers[id]
 	if peer == nil {
 		peer = &confirmPeer{id: id, wake: make(chan struct{}, 1)}
-		peer.room.Store(-1)
+		peer.diskRoom.Store(-1)
 		c.mu.peers[id] = peer
-		c.term.wg.Go(func() { c.ask(peer) })
+		c.term.wg.Go(func() { c.runPeer(peer) })
 	}
 	life.Wake(peer.wake)
 }
 
-// await waits until a majority has said yes, or until the term ends. A round that takes longer than a healthy one is counted
-// again from time to time.
-func (c *confirmer) await(r *round) {
+// awaitQuorum waits until a majority has confirmed the round, or until the term ends. If the round
+// is slow, it is recounted after each heartbeat timeout.
+func (c *confirmer) awaitQuorum(r *confirmRound) {
 	t := time.NewTicker(c.term.node.HeartbeatTimeout)
 	defer t.Stop()
 	for {
@@ -202,58 +211,63 @@ func (c *confirmer) await(r *round) {
 		case <-c.term.ctx.Done():
 			return
 		case <-t.C:
-			c.recount(r)
+			c.recountRound(r)
 		}
 	}
 }
 
-// recount judges a round by the configuration as it is now, if that has changed since the round began. Without it a voter that
-// died while another node got its vote would delay the round, and all later ones, although a majority answers.
+// recountRound counts a round by the current configuration, if the voters have changed since the
+// round began. Without it, a voter that died while another node got its vote would block this round
+// and all later ones, although a majority answers.
 //
-// The proof stays what it was. Raft changes one voter at a time, and begins a change only after the last one was committed. A
-// later leader that was elected before the round began has adopted its term on a majority of its own configuration, and this
-// node can commit nothing more from then on. So the two configurations are at most one change apart, and their majorities
-// share a voter, which says no. What was answered before the recount was asked after the round began, and counts.
+// The proof still holds. Raft changes one voter at a time, and begins a change only after the last
+// one was committed. If a later leader was elected before the round began, a majority of that
+// leader's configuration has adopted its term, and this node can commit nothing from then on. So
+// the two configurations are at most one change apart, and their majorities share a voter, which
+// says no. Answers from before the recount still count, because their questions were sent after the
+// round began.
 //
-// Read leases are another matter: they outlast the round, and a change of members waits for those that it knows of. A round that was
-// counted again backs no lease.
-func (c *confirmer) recount(r *round) {
-	voters := c.term.node.voters()
+// Read leases outlast the round, and a change of members waits only for the leases that it knows
+// of. So a recounted round backs no read lease.
+func (c *confirmer) recountRound(r *confirmRound) {
+	voters := c.term.node.voterIDs()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	added := slices.ContainsFunc(voters, func(id raft.ServerID) bool { _, known := r.yes[id]; return !known })
-	if r.missing == 0 || len(voters) == len(r.yes) && !added {
+	added := slices.ContainsFunc(voters, func(id raft.ServerID) bool { _, known := r.acked[id]; return !known })
+	if r.missingAcks == 0 || len(voters) == len(r.acked) && !added {
 		return
 	}
-	before := r.yes
-	r.yes = make(map[raft.ServerID]bool, len(voters))
-	r.missing, r.readLeases = len(voters)/2+1, math.MaxInt
+	before := r.acked
+	r.acked = make(map[raft.ServerID]bool, len(voters))
+	r.missingAcks, r.missingPromises = len(voters)/2+1, math.MaxInt
 	for _, id := range voters {
-		r.yes[id] = false
-		if before[id] || id == c.term.node.Server { // which says its own yes at the end
-			c.countLocked(r, id, false)
+		r.acked[id] = false
+		if before[id] || id == c.term.node.Server { // This node checks its own term at the end of the round.
+			c.countAckLocked(r, id, false)
 		} else {
-			c.wakeLocked(id)
+			c.wakePeerLocked(id)
 		}
 	}
 }
 
-// countLocked notes a yes, with a read lease or without. Only voters of the round's configuration count, each once.
-func (c *confirmer) countLocked(r *round, id raft.ServerID, readLease bool) {
-	if r.yes[id] || r.missing == 0 {
+// countAckLocked counts a voter's confirmation, and its promise of a read lease if it gave one.
+// Each voter counts once. The caller holds c.mu, and passes only voters of the round.
+func (c *confirmer) countAckLocked(r *confirmRound, id raft.ServerID, readLease bool) {
+	if r.acked[id] || r.missingAcks == 0 {
 		return
 	}
-	r.yes[id] = true
+	r.acked[id] = true
 	if readLease {
-		r.readLeases--
+		r.missingPromises--
 	}
-	if r.missing--; r.missing == 0 {
+	r.missingAcks--
+	if r.missingAcks == 0 {
 		close(r.quorum)
 	}
 }
 
-// ask is the goroutine of one voter.
-func (c *confirmer) ask(p *confirmPeer) {
+// runPeer is the goroutine that asks one voter in each confirm round, until the term ends.
+func (c *confirmer) runPeer(p *confirmPeer) {
 	n := c.term.node
 	for {
 		select {
@@ -265,18 +279,19 @@ func (c *confirmer) ask(p *confirmPeer) {
 			c.mu.Lock()
 			r := c.mu.current
 			c.mu.Unlock()
-			if r == nil || r.voted(c, p.id) {
-				break // nothing to ask until the next round begins
+			if r == nil || r.needsNoAnswerFrom(c, p.id) {
+				break // There is nothing to ask until the next round begins.
 			}
 			ctx, cancel := context.WithTimeout(c.term.ctx, n.HeartbeatTimeout)
-			left, readLease, err := c.askOnce(ctx, p.id, r)
+			left, readLease, err := c.askVoter(ctx, p.id, r)
 			cancel()
 			if err == nil {
-				p.room.Store(int32(left))
+				p.diskRoom.Store(int32(left))
 				c.mu.Lock()
-				// The question was asked while r was current, so it counts for r and for no later round.
-				if _, voter := r.yes[p.id]; voter && c.mu.current == r {
-					c.countLocked(r, p.id, readLease)
+				// The question was asked while r was current, so it counts for r and for no later
+				// round.
+				if _, voter := r.acked[p.id]; voter && c.mu.current == r {
+					c.countAckLocked(r, p.id, readLease)
 				}
 				c.mu.Unlock()
 				break
@@ -290,32 +305,36 @@ func (c *confirmer) ask(p *confirmPeer) {
 	}
 }
 
-// askOnce asks a voter once. Without an error its term is still this one, and left is what its disk has room for. For a round
-// that wants read leases it asks for one as well.
-func (c *confirmer) askOnce(ctx context.Context, id raft.ServerID, r *round) (left wire.Room, readLease bool, err error) {
+// askVoter asks a voter once whether it is still in this term, and returns an error if not. left is
+// the free space on the voter's disk. If r wants a read lease, askVoter also asks for the voter's
+// promise.
+func (c *confirmer) askVoter(
+	ctx context.Context, id raft.ServerID, r *confirmRound,
+) (left wire.Room, readLease bool, err error) {
 	kind, payload := wire.KindConfirm, binary.LittleEndian.AppendUint64(nil, c.term.number)
-	if r != nil && r.readLease {
-		kind, payload = wire.KindReadLease, wire.AppendReadLease(nil, &wire.ReadLease{Term: c.term.number, For: c.readLeaseTime(), Round: r.number})
+	if r != nil && r.wantsReadLease {
+		question := wire.ReadLease{Term: c.term.number, For: c.readLeaseTime(), Round: r.number}
+		kind, payload = wire.KindReadLease, wire.AppendReadLease(nil, &question)
 	}
 	answer, err := c.term.node.Peers.Call(ctx, id, kind, payload)
 	switch {
 	case err != nil:
 		return 0, false, err
-	case len(answer) != 1 || answer[0]&confirmYes == 0:
+	case len(answer) != 1 || answer[0]&confirmYesBit == 0:
 		return 0, false, transport.ErrNotLeader
 	}
-	return wire.Room(answer[0] &^ confirmReadLease >> confirmRoom), answer[0]&confirmReadLease != 0, nil
+	return wire.Room(answer[0] &^ confirmReadLeaseBit >> confirmRoomShift), answer[0]&confirmReadLeaseBit != 0, nil
 }
 
-func (r *round) voted(c *confirmer, id raft.ServerID) bool {
+func (r *confirmRound) needsNoAnswerFrom(c *confirmer, id raft.ServerID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	yes, voter := r.yes[id]
+	yes, voter := r.acked[id]
 	return yes || !voter
 }
 
-// AnswerConfirm is the voter's side. It reads the term after the question arrived; that order is the proof's key step. room is
-// what its disk has room for.
+// AnswerConfirm is the voter's side of a confirm round. It reads the term after the question has
+// arrived, and this order is the key step of the proof. room is the free space on the voter's disk.
 func AnswerConfirm(r *raft.Raft, room wire.Room, question []byte) ([]byte, error) {
 	if len(question) != 8 {
 		return nil, wire.ErrMessage
@@ -325,24 +344,26 @@ func AnswerConfirm(r *raft.Raft, room wire.Room, question []byte) ([]byte, error
 
 func answerConfirm(r *raft.Raft, room wire.Room, term uint64) []byte {
 	if r != nil && r.CurrentTerm() == term {
-		return []byte{confirmYes | byte(room)<<confirmRoom}
+		return []byte{confirmYesBit | byte(room)<<confirmRoomShift}
 	}
 	return []byte{0}
 }
 
-// The answer to a confirm round: the term is the answerer's, from bit 1 on its room, and the highest bit is a read lease.
+// The answer to a confirm round is one byte. Bit 0 says that the voter is in the leader's term. The
+// bits from 1 on are the voter's wire.Room. Bit 7 is the promise of a read lease.
 const (
-	confirmYes       = 1
-	confirmRoom      = 1
-	confirmReadLease = 1 << 7
+	confirmYesBit       = 1
+	confirmRoomShift    = 1
+	confirmReadLeaseBit = 1 << 7
 )
 
-// room is what a voter said of its disk in this term; negative if it has not said anything.
-func (c *confirmer) room(id raft.ServerID) wire.Room {
+// diskRoomOf returns the free disk space that a voter reported in this term, or a negative value if
+// it has reported none.
+func (c *confirmer) diskRoomOf(id raft.ServerID) wire.Room {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if p := c.mu.peers[id]; p != nil {
-		return wire.Room(p.room.Load())
+		return wire.Room(p.diskRoom.Load())
 	}
 	return -1
 }

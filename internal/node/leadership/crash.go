@@ -10,7 +10,7 @@ import (
 )
 
 // EndCrashed ends the sessions of a process that is proved to have ended, as lost sessions. It
-// returns nil when none of them lives. It passes over sessions of other principals.
+// returns nil when all of them have ended. It skips sessions of other principals.
 //
 // Unlike an expiry, this needs no deadline and no mark against KeepAlives: the process counts no
 // lease any more. See argument.go in internal/transport/lifeline.
@@ -37,7 +37,7 @@ func (t *Term) EndCrashed(ctx context.Context, crash wire.Crash) error {
 		if len(ids) == 0 {
 			return nil
 		}
-		part := ids[:min(len(ids), decisionsMax)]
+		part := ids[:min(len(ids), maxExpiriesPerTick)]
 		part = part[:root.Together(part)]
 		end := &command.Command{
 			Kind:     command.KindExpireSessions,

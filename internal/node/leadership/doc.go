@@ -1,17 +1,19 @@
-// Package leadership does the work that only the cell leader (the Raft leader) may do. It confirms that it still leads, admits commands to
-// the log, counts the leases of sessions and of client caches, and changes the members.
+// Package leadership does the work that only the cell leader (the Raft leader) may do. It confirms
+// that it still leads, admits commands to the log, counts the leases of sessions and of client
+// caches, and changes the members.
 //
-//	term                       one term, from its barrier to its end, and its goroutines
-//	confirm, readlease         the quorum check of a ReadIndex, on which everything else depends; reads without it
-//	admit, caches              which commands may be proposed now, given the cell's limits and the clients' caches
-//	leases, ttl                when sessions, lock-delays, grants with a MaxHold and files with a TTL end
-//	changes, replace, repair   adding, promoting, removing and replacing members
-//	handover, raise, audit     transfer of leadership; the feature level (cluster version); comparing the members' states
+//	term                      one term, from its barrier to its end, and its goroutines
+//	confirm, readlease        the quorum check that everything else depends on; reads without it
+//	admit, caches             which commands may be proposed now, given limits and client caches
+//	leases, ttl               when sessions, lock-delays, grants with MaxHold and files with TTL end
+//	changes, replace, repair  adding, promoting, removing and replacing members
+//	handover, raise, audit    transfer of leadership; the feature level; comparing members' states
 //
-// A [Term] owns its goroutines, clocks and data. They end with the term, and the next term starts from the replicated state alone. So an
-// old term can leave behind only commands in the log. A command that depends on its term names the term, and has no effect in another.
+// A [Term] owns its goroutines, clocks and data. They end with the term, and the next term starts
+// from the replicated state alone. So an old term can leave behind only commands in the log. A
+// command that depends on its term names the term, and has no effect in another.
 //
-// [Node] is what a term needs of its node, above all the [Log]. On its way into the log a command passes an [Entry], which admits, delays
-// or refuses it. The command keeps only an [Admission]. Package member chooses the current term, and calls it for local callers and other
-// members.
+// [Node] is what a term needs of its node, above all the [Log]. On its way into the log a command
+// passes an [Entry], which admits, delays or refuses it. The command keeps only an [Admission].
+// Package member chooses the current term, and calls it for local callers and other members.
 package leadership

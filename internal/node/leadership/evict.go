@@ -9,22 +9,25 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// An operator evicts a session to free the locks of a program that hangs. The leader does not end the session at once: it stops
-// renewing the session, and lets its lease run out.
+// An operator evicts a session to free the locks of a program that hangs. The leader does not end
+// the session at once: it stops renewing the session, and lets its lease run out.
 //
 // # Why two holders never overlap
 //
-// A lock goes on when its session's end has gone through the log, and an evicted session ends in the one way in which one ends that
-// is silent: by leases.expire, when the cell's count of its lease is over. The holder's count is over before that, as the argument
-// for sessions in argument.go has it, if nothing tells the holder that it lives after what the cell's count began with. Nothing
-// does. Renewals are given by leases.renew alone, under leases.mu: one that was given before the mark has moved the cell's deadline,
-// and after it there are none. Caches count from the same answers.
+// A lock passes to the next holder when the end of its session has gone through the log. An evicted
+// session ends in the same way as a silent one: by leaseTracker.expireSessions, when the leader's
+// count of its lease is over. The holder's count ends earlier (see "Sessions" in argument.go),
+// provided that the holder gets no renewal after the one from which the leader counts. It gets
+// none. Only leaseTracker.renewSession gives renewals, under leaseTracker.mu. A renewal before the
+// eviction mark has moved the leader's deadline, and after the mark there are no renewals. Cache
+// leases count from the same answers.
 //
-// The mark belongs to the term. The next leader gives the session a full lease, as it does to all, and whoever asked asks again; the
-// session then lives longer and never shorter.
+// The mark belongs to the term. The next leader gives the session a full lease, like all sessions,
+// and the operator's call is repeated. So the session may live longer, but never shorter.
 
-// endSession keeps a session alive no longer. It returns when the session has ended, or after about half a call's time.
-func (t *Term) endSession(ctx context.Context, id uint64) (uint8, error) {
+// evictSession stops renewing a session. It returns when the session has ended, or after about half
+// of CallTimeout.
+func (t *Term) evictSession(ctx context.Context, id uint64) (uint8, error) {
 	n := t.node
 	index, err := t.ReadIndex(ctx)
 	if err != nil {
@@ -37,27 +40,31 @@ func (t *Term) endSession(ctx context.Context, id uint64) (uint8, error) {
 	if _, live := root.Session(id); !live {
 		return 0, fmt.Errorf("%w: the cell has no session %d, or no longer", fault.ErrNotFound, id)
 	}
-	t.leases.evict(id)
-	enough := time.Now().Add(n.CallTimeout / 2)
+	t.leases.markEvicted(id)
+	deadline := time.Now().Add(n.CallTimeout / 2)
 	for {
-		// What is applied here and no more: it is gone when its end has gone through the log.
+		// The local state is enough here: the session disappears from it only after its end is
+		// committed.
 		if _, live := n.Root().Session(id); !live {
 			return wire.MemberRemoved, nil
 		}
-		if time.Now().After(enough) {
+		if time.Now().After(deadline) {
 			return wire.MemberUnsettled, nil
 		}
 		if err := n.Pause(ctx, leaseTick); err != nil {
-			return 0, fmt.Errorf("%w: %w", fault.ErrUncertain, err) // it ends all the same, unless another leads before that
+			// The session still ends, unless the leader changes first.
+			return 0, fmt.Errorf("%w: %w", fault.ErrUncertain, err)
 		}
 	}
 }
 
-// evict marks a session that is to be kept alive no longer.
-func (s *leases) evict(id uint64) {
+// markEvicted marks a session so that it gets no more renewals.
+func (s *leaseTracker) markEvicted(id uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, live := s.term.node.Root().Session(id); live { // else happened has been told of its end, and nobody would take the mark away
+	// Do not mark a session that has ended: handleEvents has seen its end, and would never remove
+	// the mark.
+	if _, live := s.term.node.Root().Session(id); live {
 		s.mu.evicted[id] = true
 	}
 }

@@ -12,43 +12,54 @@ import (
 	"github.com/chubbygo/chubby/internal/storage"
 )
 
-// FoundAnswer is what a node tells about itself to one that asks: another one during founding, or the leader of a cell
-// before it takes the node in.
+// FoundAnswer is a node's description of itself. Other nodes ask for it during the founding of a
+// cell, and the cell leader asks before it adds the node.
 type FoundAnswer struct {
 	Cell    string
 	ID      string
 	Server  raft.ServerID
-	Peers   []string          // IDs, sorted
-	Founded *storage.Founding // the list by which it runs
-	Joins   bool              // it is fresh and waits to be taken in
-	CellID  string            `json:",omitempty"` // hexadecimal, of the cell that it is in; "" = none, or a release that does not tell
-	Asker   raft.ServerID     `json:",omitempty"` // who in its cell has the ID of the node that asks; "" = nobody, or a release that does not tell
+	Peers   []string          // the IDs in the node's Options.Peers, sorted
+	Founded *storage.Founding // the founding list that the node is bound to
+	Joins   bool              // the node is fresh and waits to be added
 
-	Confirms bool              `json:",omitempty"` // it holds a list before it runs by it; older releases run at once
-	Holds    *storage.Founding `json:",omitempty"` // the founding list that it holds, while it is in no cell
-	JoinOnly bool              `json:",omitempty"` // it founds no cell
+	// CellID is the hexadecimal id of the node's cell. It is "" if the node is in no cell, or has
+	// an older release.
+	CellID string `json:",omitempty"`
+	// Asker is the member of the node's cell that has the caller's ID. It is "" if there is none,
+	// or if the node has an older release.
+	Asker raft.ServerID `json:",omitempty"`
 
-	Life string `json:",omitempty"` // a random number of its process
-	Twin string `json:",omitempty"` // where another process than the one that told its life runs as the same member; "" = nowhere
+	// Confirms is true if the node saves a founding list before it runs raft with the list. Older
+	// releases run raft at once.
+	Confirms bool              `json:",omitempty"`
+	Holds    *storage.Founding `json:",omitempty"` // the saved founding list of a node in no cell
+	JoinOnly bool              `json:",omitempty"` // the node never founds a cell
 
-	Expect   int    `json:",omitempty"`         // it founds a cell with all who are there, once they are so many; 0 = it does not
-	Diskless bool   `json:"Fleeting,omitempty"` // it has no disk: what it was before its start is gone
-	Clock    uint64 `json:",omitempty"`         // the epoch of a cell that is founded now, by its clock; 0 = a release that does not tell
-	Epoch    uint64 `json:",omitempty"`         // of the cell that it is in
-	Led      bool   `json:",omitempty"`         // that cell has a leader, by what it knows
+	Life string `json:",omitempty"` // a random token of the node's process
+	// Twin is the address at which a second process runs as the same member as the caller, or "".
+	Twin string `json:",omitempty"`
 
-	Trial time.Duration `json:",omitempty"` // what is left of its trial; 0 = nothing, or a release without trials
-	Voted bool          `json:",omitempty"` // it has no vote now, and had one since its start
+	Expect   int  `json:",omitempty"`         // the node's Options.Expect
+	Diskless bool `json:"Fleeting,omitempty"` // the node keeps no state across a restart
+	// Clock is the epoch of a cell that is founded now, by the node's clock. Older releases send 0.
+	Clock uint64 `json:",omitempty"`
+	Epoch uint64 `json:",omitempty"` // the epoch of the node's cell
+	Led   bool   `json:",omitempty"` // the node's cell has a leader, as far as the node knows
+
+	// Trial is the remaining time of the node's trial. Releases without trials send 0.
+	Trial time.Duration `json:",omitempty"`
+	Voted bool          `json:",omitempty"` // the node has lost a vote that it had since its start
 }
 
-// WantsVote reports whether the node wants a vote in a cell without disks, also if it does not ask.
+// WantsVote reports whether the node wants a vote in a cell without disks, even if it does not ask
+// for one.
 func (a FoundAnswer) WantsVote() bool { return a.Expect > 0 || a.Voted }
 
-const foundAnswerMax = 64 << 10
+const maxFoundAnswerBytes = 64 << 10
 
-// ParseFoundAnswer reads one.
+// ParseFoundAnswer decodes a FoundAnswer.
 func ParseFoundAnswer(b []byte) (a FoundAnswer, err error) {
-	if len(b) > foundAnswerMax {
+	if len(b) > maxFoundAnswerBytes {
 		return a, fmt.Errorf("%w: %d bytes", wire.ErrMessage, len(b))
 	}
 	if err := json.Unmarshal(b, &a); err != nil {
@@ -59,5 +70,7 @@ func ParseFoundAnswer(b []byte) (a FoundAnswer, err error) {
 
 // ErrOtherDisk refuses a node that has the ID of a member without being that member.
 func ErrOtherDisk(id string) error {
-	return fmt.Errorf("%w: node %s is a member with another disk; this one is new or was wiped, and may have forgotten a vote or an acknowledged write; it can take the place of the old one: chubby replace %s", fault.ErrWrongCell, id, id)
+	return fmt.Errorf("%w: node %s is a member with another disk; this one is new or was wiped, "+
+		"and may have forgotten a vote or an acknowledged write; "+
+		"it can take the place of the old one: chubby replace %s", fault.ErrWrongCell, id, id)
 }

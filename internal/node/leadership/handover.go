@@ -16,31 +16,33 @@ import (
 
 var errNoSuccessor = fmt.Errorf("%w: no other voter answers", fault.ErrConflict)
 
-// HandOver gives leadership to a voter, the best one if to is empty, whose disk has at least so much room. Its errors mean
-// that leadership stays, or that the cell has elected somebody else.
+// HandOver transfers leadership to the voter to, or to the best voter if to is empty. The voter's
+// disk must have at least the room least. An error means that this node still leads, or that the
+// cell has elected another node.
 //
-// raft can block for ever in a transfer whose target has not caught up (hashicorp/raft 696). So proposals are paused and the
-// target's log is compared first; everything has its time.
+// raft can block forever in a transfer whose target has not caught up (hashicorp/raft 696). So
+// HandOver first pauses proposals and waits for the target's log. Every wait has a time limit.
 func (t *Term) HandOver(ctx context.Context, to raft.ServerID, least wire.Room) error {
 	n := t.node
-	if _, others := witness.In(n.configuration(), n.Server); to == "" && len(others) == 0 {
+	if _, others := witness.In(n.latestConfiguration(), n.Server); to == "" && len(others) == 0 {
 		return errNoSuccessor
 	}
-	if err := t.changer.begin(ctx, "a transfer of leadership"); err != nil {
+	if err := t.changer.acquireSlot(ctx, "a transfer of leadership"); err != nil {
 		return err
 	}
-	defer t.changer.end()
+	defer t.changer.releaseSlot()
 	bounded, cancel := context.WithTimeout(ctx, 2*n.ElectionTimeout)
 	defer cancel()
-	// First with proposals going on, so that a target that is far behind delays nobody.
-	target, err := t.caughtUp(bounded, to, n.Raft.CommitIndex)
+	// Wait first while proposals continue, so that a target that is far behind delays no writes.
+	target, err := t.awaitTargetCaughtUp(bounded, to, n.Raft.CommitIndex)
 	if err != nil {
 		return err
 	}
-	if left, _, err := t.confirmer.askOnce(bounded, target.ID, nil); err != nil {
+	if left, _, err := t.confirmer.askVoter(bounded, target.ID, nil); err != nil {
 		return fmt.Errorf("%w: %s does not answer: %w", fault.ErrConflict, transport.NodeID(target.ID), err)
 	} else if left > least {
-		return fmt.Errorf("%w: the disk of %s has less free than its Limits.MinFreeDisk", fault.ErrNoSpace, transport.NodeID(target.ID))
+		return fmt.Errorf("%w: the disk of %s has less free than its Limits.MinFreeDisk",
+			fault.ErrNoSpace, transport.NodeID(target.ID))
 	}
 	n.Log.Pause(true)
 	defer n.Log.Pause(false)
@@ -49,10 +51,11 @@ func (t *Term) HandOver(ctx context.Context, to raft.ServerID, least wire.Room) 
 			return fmt.Errorf("%w: the last entries are not committed in time", fault.ErrNoQuorum)
 		}
 	}
-	if target, err = t.caughtUp(bounded, target.ID, n.Raft.LastIndex); err != nil {
+	target, err = t.awaitTargetCaughtUp(bounded, target.ID, n.Raft.LastIndex)
+	if err != nil {
 		return err
 	}
-	resume := t.retire(bounded, target.ID)
+	resume := t.suspendReadLeases(bounded, target.ID)
 	ended := make(chan error, 1)
 	if !n.TryGo(func() { ended <- n.AwaitFuture(n.Raft.LeadershipTransferToServer(target.ID, target.Address)) }) {
 		resume()
@@ -69,8 +72,8 @@ func (t *Term) HandOver(ctx context.Context, to raft.ServerID, least wire.Room) 
 		resume()
 		return fmt.Errorf("%w: %s did not take over: %w", fault.ErrConflict, transport.NodeID(target.ID), err)
 	}
-	// raft has answered as soon as it leads no longer. The other one still needs votes, this node's among them, and who hands
-	// over may be about to end.
+	// raft answers as soon as this node has stepped down. But the target still needs votes,
+	// including this node's, and this node may be about to close. So wait for the election.
 	elected, cancel := context.WithTimeout(n.Life(), n.ElectionTimeout)
 	defer cancel()
 	for {
@@ -81,14 +84,15 @@ func (t *Term) HandOver(ctx context.Context, to raft.ServerID, least wire.Room) 
 	}
 }
 
-// caughtUp waits until a voter, the best one if to is empty, has everything up to the index that due gave first.
-func (t *Term) caughtUp(ctx context.Context, to raft.ServerID, due func() uint64) (raft.Server, error) {
+// awaitTargetCaughtUp waits until the voter to, or the best voter if to is empty, has the log up to
+// the index that due returns. due is called once, at the start.
+func (t *Term) awaitTargetCaughtUp(ctx context.Context, to raft.ServerID, due func() uint64) (raft.Server, error) {
 	n := t.node
 	want := due()
 	for {
-		target, ok := FindServer(n.configuration(), to)
+		target, ok := FindServer(n.latestConfiguration(), to)
 		if to == "" {
-			target, ok = t.successor(nil), true
+			target, ok = t.bestSuccessor(nil), true
 		}
 		index, silent, answers := n.Peers.Matched(target.ID)
 		switch {
@@ -108,19 +112,21 @@ func (t *Term) caughtUp(ctx context.Context, to raft.ServerID, due func() uint64
 			case !answers || silent >= n.ElectionTimeout:
 				return target, fmt.Errorf("%w: %s does not answer", fault.ErrConflict, transport.NodeID(target.ID))
 			}
-			return target, fmt.Errorf("%w: %s is %d entries behind", fault.ErrConflict, transport.NodeID(target.ID), want-min(want, index))
+			return target, fmt.Errorf("%w: %s is %d entries behind",
+				fault.ErrConflict, transport.NodeID(target.ID), want-min(want, index))
 		}
 	}
 }
 
-// successor is the voter that could lead best, without an ID if none answers: of those that fit, or of all if fit is nil, the
-// one that has caught up best. One whose disk is nearly full leads only if there is no other, and one that is about to end only if all
-// are: it would hand over again at once.
-func (t *Term) successor(fit func(raft.ServerID) bool) (best raft.Server) {
+// bestSuccessor returns the voter that should lead next, or a zero Server if no voter answers. If
+// fit is not nil, only voters that it accepts count. It prefers, in this order, a voter that is not
+// closing, a voter with free disk space, and the longest log. A closing voter would hand over again
+// at once.
+func (t *Term) bestSuccessor(fit func(raft.ServerID) bool) (best raft.Server) {
 	n := t.node
-	var most uint64
-	roomy, stays := false, false
-	for _, s := range n.nodes() {
+	var bestIndex uint64
+	bestHasRoom, bestStays := false, false
+	for _, s := range n.serversWithoutWitness() {
 		if s.ID == n.Server || s.Suffrage != raft.Voter || fit != nil && !fit(s.ID) {
 			continue
 		}
@@ -128,43 +134,46 @@ func (t *Term) successor(fit func(raft.ServerID) bool) (best raft.Server) {
 		if !ok || silent >= n.ElectionTimeout {
 			continue
 		}
-		room := t.confirmer.room(s.ID) <= wire.RoomEnough // or it has not said
+		room := t.confirmer.diskRoomOf(s.ID) <= wire.RoomEnough // An unknown amount counts as enough.
 		stay := !n.Leaves(s.ID)
-		if best.ID == "" || stay && !stays || stay == stays && (room && !roomy || room == roomy && index > most) {
-			best, most, roomy, stays = s, index, room, stay
+		better := room && !bestHasRoom || room == bestHasRoom && index > bestIndex
+		if best.ID == "" || stay && !bestStays || stay == bestStays && better {
+			best, bestIndex, bestHasRoom, bestStays = s, index, room, stay
 		}
 	}
 	return best
 }
 
 const (
-	roomEvery = 500 * time.Millisecond // between two looks at whether this node's disk has room
-	roomPause = 5 * time.Second        // before leadership is offered again to a voter that did not take it
+	diskCheckInterval  = 500 * time.Millisecond // the time between two checks of the free disk space
+	handOverRetryPause = 5 * time.Second        // the pause after a failed handover for lack of disk space
 )
 
-// avoidFullDisk hands leadership to a voter whose disk has room when this node's disk has none. It runs until the term ends.
-func (t *Term) avoidFullDisk() {
+// handOverOnFullDisk hands leadership to a voter with free disk space when this node's disk is
+// nearly full. It runs until the term ends.
+func (t *Term) handOverOnFullDisk() {
 	n := t.node
-	tick := time.NewTicker(pace.Together(roomEvery))
+	tick := time.NewTicker(pace.Together(diskCheckInterval))
 	defer tick.Stop()
 	var offered time.Time
 	for {
 		select {
 		case <-tick.C:
-			tick.Reset(pace.Together(roomEvery))
+			tick.Reset(pace.Together(diskCheckInterval))
 		case <-t.ctx.Done():
 			return
 		}
-		if n.Room() == wire.RoomEnough || time.Since(offered) < roomPause {
+		if n.Room() == wire.RoomEnough || time.Since(offered) < handOverRetryPause {
 			continue
 		}
-		to := t.successor(nil)
-		if t.confirmer.room(to.ID) != wire.RoomEnough {
-			continue // nobody has any, or has said so: the leadership stays
+		to := t.bestSuccessor(nil)
+		if t.confirmer.diskRoomOf(to.ID) != wire.RoomEnough {
+			continue // The best successor has not reported enough space, so this node keeps leading.
 		}
 		offered = time.Now()
 		if err := t.HandOver(t.ctx, to.ID, wire.RoomEnough); err != nil && t.ctx.Err() == nil {
-			n.Logger.Warn("little disk space, and leadership was not handed over", "to", transport.NodeID(to.ID), "err", err)
+			n.Logger.Warn("little disk space, and leadership was not handed over",
+				"to", transport.NodeID(to.ID), "err", err)
 		}
 	}
 }

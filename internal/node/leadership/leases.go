@@ -14,81 +14,88 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// leases is the cell leader's side of sessions and lock-delays: it counts leases, answers KeepAlives, and proposes the expiry
-// of silent sessions, the end of lock-delays, and the end of grants that reached their MaxHold. Its decisions take effect through the log,
-// and only in this term.
+// leaseTracker is the cell leader's side of sessions and lock-delays. It counts leases and answers
+// KeepAlives. It proposes the expiry of silent sessions, the end of lock-delays, and the end of
+// grants that reached their MaxHold. Its decisions take effect through the log, and only in this
+// term.
 //
-// The length of a lock-delay is in the replicated state (state.State.Delays). Its deadline is only here, in mu.delays, so a new leader
-// counts the whole delay again.
+// The length of a lock-delay is in the replicated state (state.State.Delays). Its deadline is only
+// here, in mu.delays, so a new leader counts the whole delay again.
 //
-// Deciding an expiry and answering a KeepAlive exclude each other: both happen under mu, a session is marked as ending
-// before its expiry is offered, and none is marked while a KeepAlive for it is between receipt and answer. So a client is
-// never told that its session lives by a leader that has begun to end it.
-type leases struct {
+// Deciding an expiry and answering a KeepAlive exclude each other. Both happen under mu. A session
+// is marked as ending before its expiry is proposed, and no session is marked while a KeepAlive for
+// it is between receipt and answer. So a leader that has begun to end a session never tells the
+// client that the session lives.
+type leaseTracker struct {
 	term   *Term
 	ticked chan struct{} // cap 1: mu.now has moved
 
 	mu struct {
 		sync.Mutex
-		started  bool
-		now      time.Duration              // Clock.Mono at the last tick
-		sessions lease.Queue[uint64]        // deadlines, Clock.Mono
-		ending   map[uint64]bool            // expiry offered, outcome unknown
-		inbox    map[uint64]int             // KeepAlives for a session received and not yet answered; no zeros
-		evicted  map[uint64]bool            // sessions that are kept alive no longer; see evict.go
-		delays   lease.Queue[state.DelayID] // when each lock-delay may end
-		holds    lease.Queue[state.HoldID]  // when each MaxHold is over; only of those acknowledged in this term
+		started    bool
+		now        time.Duration              // Clock.Mono at the last tick
+		sessions   lease.Queue[uint64]        // when each session's lease ends, by Clock.Mono
+		ending     map[uint64]bool            // sessions whose expiry is proposed but not yet applied
+		keepAlives map[uint64]int             // unanswered KeepAlives of each session; never 0
+		evicted    map[uint64]bool            // sessions that get no more renewals; see evict.go
+		delays     lease.Queue[state.DelayID] // when each lock-delay may end
+		holds      lease.Queue[state.HoldID]  // when each MaxHold ends, once acknowledged in this term
 	}
 }
 
 const (
-	leaseTick    = 50 * time.Millisecond
-	decisionsMax = 1000 // of one kind at one tick
+	leaseTick          = 50 * time.Millisecond // the time between two checks of the deadlines
+	maxExpiriesPerTick = 1000                  // applies to sessions, lock-delays and MaxHolds separately
 )
 
-// cellLease is how long the cell keeps a session that it heard from, or a holding with a MaxHold of l, counted from
-// receipt. It is longer than what the client counts from sending, by more than two clocks can differ that are each within
-// 1 %.
-func cellLease(l time.Duration) time.Duration {
+// leaseWithMargin returns how long the leader waits before it ends a session lease or a MaxHold of
+// length l, counted from the receipt of a KeepAlive. The client counts l from sending. The margin
+// is larger than the drift of two clocks that are each within 1 % of real time.
+func leaseWithMargin(l time.Duration) time.Duration {
 	return l + l/100 + max(l/10, 200*time.Millisecond)
 }
 
-func newLeases(t *Term) *leases {
-	s := &leases{term: t, ticked: make(chan struct{}, 1)}
-	s.mu.ending, s.mu.inbox, s.mu.evicted = make(map[uint64]bool), make(map[uint64]int), make(map[uint64]bool)
+func newLeaseTracker(t *Term) *leaseTracker {
+	s := &leaseTracker{term: t, ticked: make(chan struct{}, 1)}
+	s.mu.ending = make(map[uint64]bool)
+	s.mu.keepAlives = make(map[uint64]int)
+	s.mu.evicted = make(map[uint64]bool)
 	return s
 }
 
-// start gives every session and every delay its full time from now: the last leader may have promised what this one
-// never saw (Chubby §2.9).
-func (s *leases) start() {
+// start gives every session and every lock-delay its full time from now, because the previous
+// leader may have granted renewals that this leader never saw (Chubby §2.9).
+func (s *leaseTracker) start() {
 	n := s.term.node
-	s.mu.Lock() // before the root: what is not in it happens after this, and counts from mu.now on
+	// Lock before reading the root. Then handleEvents sees every change that the root lacks, and
+	// counts it from mu.now on.
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := n.Clock.Mono()
 	s.mu.now, s.mu.started = now, true
 	root := n.Root()
 	for v := range root.Sessions() {
-		s.mu.sessions.Set(v.ID, now+cellLease(millis(v.Lease)))
+		s.mu.sessions.Set(v.ID, now+leaseWithMargin(millis(v.Lease)))
 	}
-	s.noteDelays(root, now)
+	s.trackNewDelays(root, now)
 }
 
-// happened takes in what the state machine did, once that is readable.
-func (s *leases) happened(root *state.State, events []state.Event) {
+// handleEvents updates the deadlines after events of the state machine. The new state is already
+// readable.
+func (s *leaseTracker) handleEvents(root *state.State, events []state.Event) {
 	now := s.term.node.Clock.Mono()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.mu.started {
-		return // start will find it in the state
+		return // start will find these changes in the state.
 	}
-	now = s.counted(now)
+	now = s.leaseStartTime(now)
 	delayed := false
 	for _, e := range events {
 		switch e.Kind {
 		case state.SessionOpened:
 			if v, ok := root.Session(e.Session); ok {
-				s.mu.sessions.Set(e.Session, now+cellLease(millis(v.Lease)))
+				s.mu.sessions.Set(e.Session, now+leaseWithMargin(millis(v.Lease)))
 			}
 		case state.SessionEnded:
 			s.mu.sessions.Remove(e.Session)
@@ -99,13 +106,13 @@ func (s *leases) happened(root *state.State, events []state.Event) {
 			delayed = true
 		}
 	}
-	if delayed { // once: a session that ends may leave thousands
-		s.noteDelays(root, now)
+	if delayed { // Scan only once, because an ended session may leave thousands of lock-delays.
+		s.trackNewDelays(root, now)
 	}
 }
 
-// noteDelays starts the clock of delays that are new. Called with mu held.
-func (s *leases) noteDelays(root *state.State, now time.Duration) {
+// trackNewDelays sets the deadline of each lock-delay that has none yet. The caller holds s.mu.
+func (s *leaseTracker) trackNewDelays(root *state.State, now time.Duration) {
 	for d := range root.Delays() {
 		if _, known := s.mu.delays.Deadline(d.DelayID); !known {
 			s.mu.delays.Set(d.DelayID, now+millis(d.Delay))
@@ -113,12 +120,14 @@ func (s *leases) noteDelays(root *state.State, now time.Duration) {
 	}
 }
 
-// tick keeps the clock that the deadlines are compared with, and takes out of it the time in which this node could not
-// hear of its sessions. Its goroutine does nothing else: what run waits for, rounds and commits, is no such time.
+// runClock advances the time with which the deadlines are compared. It postpones all deadlines by
+// any time in which this node could not answer KeepAlives. Its goroutine does nothing else, so the
+// waits of runExpiry for confirm rounds and commits never count as such a time.
 //
-// A late tick means that this process stood still, and with it perhaps the KeepAlives it should have answered. While the
-// disk hangs they are refused. A leader that wakes from either must not end every session (etcd issue 15247).
-func (s *leases) tick() {
+// A late tick means that this process was paused, and may have missed KeepAlives. While the disk
+// hangs, KeepAlives are refused. A leader that recovers from either must not expire every session
+// (etcd issue 15247).
+func (s *leaseTracker) runClock() {
 	n := s.term.node
 	ticks := make(chan struct{}, 1)
 	for {
@@ -131,7 +140,9 @@ func (s *leases) tick() {
 			return
 		}
 		s.mu.Lock()
-		now := n.Clock.Mono() // under mu, so that no KeepAlive of after it is answered before it counts
+		// Read the clock under mu, so that no later KeepAlive is answered before this tick is
+		// counted.
+		now := n.Clock.Mono()
 		late := now - s.mu.now - wait
 		if n.Stalled() {
 			late = now - s.mu.now
@@ -147,14 +158,18 @@ func (s *leases) tick() {
 	}
 }
 
-// counted gives the time from which a lease counts that begins at t. If this process stood still since the last tick, the next one
-// moves every deadline by that time, also those that were set after it: they must not have it in them already, or a client
-// that is heard once more before it dies keeps its locks for as long as the leader slept. What is left is later than t by a
-// few ticks at most, and never earlier. Called with mu held.
-func (s *leases) counted(t time.Duration) time.Duration { return min(t, s.mu.now+2*leaseTick) }
+// leaseStartTime returns the time from which to count a lease that begins at t. If this process was
+// paused since the last tick, the next tick postpones every deadline by the pause, including
+// deadlines that were set after the pause. So new deadlines must not include the pause already.
+// Otherwise a client that is heard once more and then dies would keep its locks for as long as the
+// leader was paused. After that tick, the lease counts from at most a few ticks after t, and never
+// from before t. The caller holds s.mu.
+func (s *leaseTracker) leaseStartTime(t time.Duration) time.Duration {
+	return min(t, s.mu.now+2*leaseTick)
+}
 
-// run judges deadlines until the term ends.
-func (s *leases) run() {
+// runExpiry checks the deadlines after each tick, until the term ends.
+func (s *leaseTracker) runExpiry() {
 	for {
 		select {
 		case <-s.ticked:
@@ -162,33 +177,37 @@ func (s *leases) run() {
 			return
 		}
 		s.mu.Lock()
-		now := s.mu.now // and not the clock: whatever stood still since the last tick is not taken out yet
+		// Use the last tick and not the clock: the deadlines are not yet corrected for a pause
+		// since that tick.
+		now := s.mu.now
 		s.mu.Unlock()
-		s.expire(now)
-		s.endHolds(now)
-		s.clearDelays(now)
+		s.expireSessions(now)
+		s.endMaxHolds(now)
+		s.endLockDelays(now)
 	}
 }
 
-// due gives what of q may be decided: what is due at now, if this node led at a moment after now, and if may agrees, which
-// is called for each under mu.
-func due[K comparable](s *leases, q *lease.Queue[K], now time.Duration, may func(K) bool) []K {
+// confirmedDueKeys returns the keys of q that are due at now and that accept agrees to. It returns
+// them only if a confirm round proves that this node led after now. accept is called with s.mu
+// held.
+func confirmedDueKeys[K comparable](s *leaseTracker, q *lease.Queue[K], now time.Duration, accept func(K) bool) []K {
 	s.mu.Lock()
 	none := len(q.Due(now, 1)) == 0
 	s.mu.Unlock()
-	if none || s.term.confirmer.confirm(s.term.ctx) != nil {
+	if none || s.term.confirmer.confirmLeadership(s.term.ctx) != nil {
 		return nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.DeleteFunc(q.Due(now, decisionsMax), func(k K) bool { return !may(k) })
+	return slices.DeleteFunc(q.Due(now, maxExpiriesPerTick), func(k K) bool { return !accept(k) })
 }
 
-// expire ends the sessions that are due at now.
-func (s *leases) expire(now time.Duration) {
-	ids := due(s, &s.mu.sessions, now, func(id uint64) bool {
-		if s.mu.inbox[id] > 0 && !s.mu.evicted[id] { // whoever asks for that one is promised nothing
-			return false // judge it at the next tick
+// expireSessions ends the sessions whose lease is over at now.
+func (s *leaseTracker) expireSessions(now time.Duration) {
+	ids := confirmedDueKeys(s, &s.mu.sessions, now, func(id uint64) bool {
+		// An evicted session gets no renewal, so its KeepAlives need not delay the expiry.
+		if s.mu.keepAlives[id] > 0 && !s.mu.evicted[id] {
+			return false // Check the session again at the next tick.
 		}
 		s.mu.ending[id] = true
 		return true
@@ -196,7 +215,7 @@ func (s *leases) expire(now time.Duration) {
 	if len(ids) == 0 {
 		return
 	}
-	if n := s.term.node.Root().Together(ids); n < len(ids) { // the others at the next tick
+	if n := s.term.node.Root().Together(ids); n < len(ids) { // The other sessions wait for the next tick.
 		s.mu.Lock()
 		for _, id := range ids[n:] {
 			delete(s.mu.ending, id)
@@ -205,12 +224,13 @@ func (s *leases) expire(now time.Duration) {
 		ids = ids[:n]
 	}
 	s.term.node.Logger.Debug("sessions expired", "sessions", len(ids), "first", ids[0])
-	if !s.term.node.Log.Decide(s.term.ctx, &command.Command{Kind: command.KindExpireSessions, Term: s.term.number, Sessions: ids}) {
-		// The term is over, and the entry may yet be executed. The marks stay: a KeepAlive whose confirm round ended
-		// in time may still be on its way to its answer.
+	expiry := &command.Command{Kind: command.KindExpireSessions, Term: s.term.number, Sessions: ids}
+	if !s.term.node.Log.Decide(s.term.ctx, expiry) {
+		// The term is over, but the entry may still be applied. So the sessions stay marked as
+		// ending: a KeepAlive whose confirm round succeeded in time may not be answered yet.
 		return
 	}
-	// What came of it is applied here: KeepAlives may look at the state again.
+	// This node has applied the outcome, so KeepAlives may rely on the state again.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, id := range ids {
@@ -221,27 +241,39 @@ func (s *leases) expire(now time.Duration) {
 	}
 }
 
-// clearDelays ends the lock-delays that are due at now.
-func (s *leases) clearDelays(now time.Duration) {
+// endLockDelays ends the lock-delays that are due at now.
+func (s *leaseTracker) endLockDelays(now time.Duration) {
 	proposeDue(s, &s.mu.delays, now, func(d state.DelayID) *command.Command {
-		return &command.Command{Kind: command.KindClearDelay, Term: s.term.number, Path: d.Path, Generation: d.Generation}
-	})
-}
-
-// endHolds ends the grants whose MaxHold is over at now. They need no mark as ending sessions do: a KeepAlive promises
-// nothing about them, because a holder's own deadline is fixed when it acknowledges.
-func (s *leases) endHolds(now time.Duration) {
-	proposeDue(s, &s.mu.holds, now, func(h state.HoldID) *command.Command {
 		return &command.Command{
-			Kind: command.KindUnlock, Term: s.term.number, Path: h.Path, Generation: h.Generation, Session: h.Session, LockSeq: h.Seq,
+			Kind:       command.KindClearDelay,
+			Term:       s.term.number,
+			Path:       d.Path,
+			Generation: d.Generation,
 		}
 	})
 }
 
-// proposeDue proposes a command for each key that is due, all together, and forgets those that were answered.
-func proposeDue[K comparable](s *leases, q *lease.Queue[K], now time.Duration, proposal func(K) *command.Command) {
+// endMaxHolds ends the grants whose MaxHold is over at now. Unlike sessions, grants need no ending
+// mark: a KeepAlive promises nothing about them, because the holder fixes its own deadline before
+// it acknowledges the grant.
+func (s *leaseTracker) endMaxHolds(now time.Duration) {
+	proposeDue(s, &s.mu.holds, now, func(h state.HoldID) *command.Command {
+		return &command.Command{
+			Kind:       command.KindUnlock,
+			Term:       s.term.number,
+			Path:       h.Path,
+			Generation: h.Generation,
+			Session:    h.Session,
+			LockSeq:    h.Seq,
+		}
+	})
+}
+
+// proposeDue concurrently proposes a command for each key of q that is due, and removes the keys
+// whose commands were answered.
+func proposeDue[K comparable](s *leaseTracker, q *lease.Queue[K], now time.Duration, proposal func(K) *command.Command) {
 	var wg sync.WaitGroup
-	for _, k := range due(s, q, now, func(K) bool { return true }) {
+	for _, k := range confirmedDueKeys(s, q, now, func(K) bool { return true }) {
 		wg.Go(func() {
 			if s.term.node.Log.Decide(s.term.ctx, proposal(k)) {
 				s.mu.Lock()
@@ -253,49 +285,53 @@ func proposeDue[K comparable](s *leases, q *lease.Queue[K], now time.Duration, p
 	wg.Wait()
 }
 
-// keepAlive answers one node's KeepAlive for all its sessions, and begins to count the holds that it acknowledges.
-func (s *leases) keepAlive(ctx context.Context, k *wire.KeepAlive) ([]byte, error) {
+// serveKeepAlive answers one node's KeepAlive for all its sessions, and starts the MaxHold timers
+// of the grants that it acknowledges.
+func (s *leaseTracker) serveKeepAlive(ctx context.Context, k *wire.KeepAlive) ([]byte, error) {
 	received := s.term.node.Clock.Mono()
 	known := make([]uint64, 0, len(k.Sessions))
 	s.mu.Lock()
 	for _, id := range k.Sessions {
 		if _, ok := s.mu.sessions.Deadline(id); ok {
-			s.mu.inbox[id]++
+			s.mu.keepAlives[id]++
 			known = append(known, id)
 		}
 	}
 	s.mu.Unlock()
-	err := s.term.confirmer.confirm(ctx)
+	err := s.term.confirmer.confirmLeadership(ctx)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, id := range known {
-		if s.mu.inbox[id]--; s.mu.inbox[id] == 0 {
-			delete(s.mu.inbox, id)
+		s.mu.keepAlives[id]--
+		if s.mu.keepAlives[id] == 0 {
+			delete(s.mu.keepAlives, id)
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	return s.answer(k, received), nil
+	return s.buildAnswer(k, received), nil
 }
 
-// answer renews those of the sessions that live, and counts the holds, from received on. Called with mu held.
-func (s *leases) answer(k *wire.KeepAlive, received time.Duration) []byte {
-	// Read under mu: once expire has taken its mark away, this root has the outcome.
+// buildAnswer renews the live sessions of a KeepAlive and tracks its grants, counting from
+// received. It returns one byte for each session and each grant. The caller holds s.mu.
+func (s *leaseTracker) buildAnswer(k *wire.KeepAlive, received time.Duration) []byte {
+	// Read the root under mu. Once expireSessions has removed its mark, this root has the outcome.
 	root := s.term.node.Root()
-	received = s.counted(received)
+	received = s.leaseStartTime(received)
 	answer := make([]byte, 0, len(k.Sessions)+len(k.Holds))
 	for _, id := range k.Sessions {
-		answer = append(answer, s.renew(root, id, received))
+		answer = append(answer, s.renewSession(root, id, received))
 	}
 	for _, h := range k.Holds {
-		answer = append(answer, s.count(root, state.HoldID(h), received))
+		answer = append(answer, s.trackHold(root, state.HoldID(h), received))
 	}
 	return answer
 }
 
-// renew is called with mu held.
-func (s *leases) renew(root *state.State, id uint64, received time.Duration) byte {
+// renewSession extends a session's lease, unless the session is ending, ended or evicted. It
+// returns the answer for the client. The caller holds s.mu.
+func (s *leaseTracker) renewSession(root *state.State, id uint64, received time.Duration) byte {
 	v, live := root.Session(id)
 	switch {
 	case s.mu.ending[id]:
@@ -305,30 +341,31 @@ func (s *leases) renew(root *state.State, id uint64, received time.Duration) byt
 	case s.mu.evicted[id]:
 		return wire.RenewUnknown
 	}
-	if deadline := received + cellLease(millis(v.Lease)); !s.mu.sessions.Extend(id, deadline) {
+	if deadline := received + leaseWithMargin(millis(v.Lease)); !s.mu.sessions.Extend(id, deadline) {
 		s.mu.sessions.Set(id, deadline)
 	}
 	return wire.RenewAlive
 }
 
-// count starts the clock of a holding when this leader first hears of it; later acknowledgements change nothing. One that
-// is not known here may be known in a moment: its holder can have applied the grant before this node did. Called with
-// mu held.
-func (s *leases) count(root *state.State, h state.HoldID, received time.Duration) byte {
+// trackHold starts the MaxHold timer of a grant when this leader first hears of it. Later
+// acknowledgements change nothing. A grant that is unknown here may appear in a moment, because its
+// holder may have applied it before this node. The caller holds s.mu.
+func (s *leaseTracker) trackHold(root *state.State, h state.HoldID, received time.Duration) byte {
 	ms, held := root.MaxHold(h)
 	if !held || ms == 0 {
 		return wire.RenewEnded
 	}
 	if _, known := s.mu.holds.Deadline(h); !known {
-		s.mu.holds.Set(h, received+cellLease(millis(ms)))
+		s.mu.holds.Set(h, received+leaseWithMargin(millis(ms)))
 	}
 	return wire.RenewAlive
 }
 
 func millis(n uint64) time.Duration { return time.Duration(n) * time.Millisecond }
 
-// clearLeftovers has the state machine remove, step by step, what sessions with very many ephemeral entries left behind;
-// see leftovers.go in internal/state. Each step waits for the one before it, so that what callers write comes between them.
+// clearLeftovers removes, in small commands, the entries that ended sessions with very many
+// ephemeral entries left behind; see leftovers.go in internal/state. Each command waits for the
+// previous one, so that callers' writes get in between.
 func (t *Term) clearLeftovers() {
 	pause := time.NewTicker(pace.Together(leaseTick))
 	defer pause.Stop()
@@ -346,6 +383,6 @@ func (t *Term) clearLeftovers() {
 	}
 }
 
-// Silence is for how long the cell has heard nothing of a session when it ends it, at least. lease is the session's, in
-// milliseconds.
-func Silence(lease uint64) time.Duration { return cellLease(millis(lease)) }
+// Silence returns the least time for which the cell has heard nothing of a session when it expires
+// the session. lease is the session's lease in milliseconds.
+func Silence(lease uint64) time.Duration { return leaseWithMargin(millis(lease)) }

@@ -8,7 +8,8 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// A leader that stood still may not have heard what it should have: no deadline passes while it does.
+// A leader that stood still may not have heard what it should have: no deadline passes while it
+// does.
 func TestStalledLeaderEndsNoSession(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		id := n.session(sessionLease, false)
@@ -25,14 +26,15 @@ func TestStalledLeaderEndsNoSession(t *testing.T) {
 	})
 }
 
-// A client that is heard as soon as its leader wakes, and then no more, has its lease and not the leader's sleep with it.
+// A client that is heard as soon as its leader wakes, and then no more, has its lease and not the
+// leader's sleep with it.
 func TestSleepIsNoLease(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		opened := n.session(sessionLease, false)
 		n.clock.Jump(time.Hour)
 		s := n.term.Load().leases
 		s.mu.Lock()
-		answer := s.answer(&wire.KeepAlive{Sessions: []uint64{opened}}, n.clock.Mono())
+		answer := s.buildAnswer(&wire.KeepAlive{Sessions: []uint64{opened}}, n.clock.Mono())
 		s.mu.Unlock()
 		if answer[0] != wire.RenewAlive {
 			t.Fatalf("renewed: %d", answer[0])
@@ -42,7 +44,7 @@ func TestSleepIsNoLease(t *testing.T) {
 		if !n.lives(opened) || !n.lives(late) {
 			t.Fatal("a lease was too short")
 		}
-		time.Sleep(cellLease(sessionLease) - sessionLease + 4*leaseTick)
+		time.Sleep(leaseWithMargin(sessionLease) - sessionLease + 4*leaseTick)
 		if n.lives(opened) || n.lives(late) {
 			t.Error("the time in which the leader slept was added to a lease")
 		}
@@ -68,8 +70,8 @@ func TestHangingDiskEndsNoSession(t *testing.T) {
 	})
 }
 
-// What the leader waits for by its own decision, rounds and commits, is no stall: however many sessions end on a slow
-// disk, the others' deadlines stay where they are.
+// What the leader waits for by its own decision, rounds and commits, is no stall: however many
+// sessions end on a slow disk, the others' deadlines stay where they are.
 func TestSlowDecisionsAreNoStall(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		const slow = 150 * time.Millisecond
@@ -85,24 +87,24 @@ func TestSlowDecisionsAreNoStall(t *testing.T) {
 		if !n.lives(id) {
 			t.Fatal("the session ended before its lease")
 		}
-		time.Sleep(time.Until(opened.Add(cellLease(long) + 2*leaseTick + 3*slow)))
+		time.Sleep(time.Until(opened.Add(leaseWithMargin(long) + 2*leaseTick + 3*slow)))
 		if n.lives(id) {
 			t.Error("the time that other decisions took was added to the session's lease")
 		}
 	})
 }
 
-// A KeepAlive that was received postpones the end of its session until it is answered, and not that of others: where
-// thousands of clients are, there is always one.
+// A KeepAlive that was received postpones the end of its session until it is answered, and not that
+// of others: where thousands of clients are, there is always one.
 func TestNoExpiryWhileKeepAliveWaits(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		s := n.term.Load().leases
 		id := n.session(sessionLease, false)
 		for _, waits := range []uint64{id, id + 1} {
 			s.mu.Lock()
-			s.mu.inbox = map[uint64]int{waits: 1}
+			s.mu.keepAlives = map[uint64]int{waits: 1}
 			s.mu.Unlock()
-			s.expire(n.clock.Mono() + time.Hour)
+			s.expireSessions(n.clock.Mono() + time.Hour)
 			if live := n.lives(id); live != (waits == id) {
 				t.Errorf("a KeepAlive for %d waits, and session %d lives: %v", waits, id, live)
 			}
@@ -110,9 +112,9 @@ func TestNoExpiryWhileKeepAliveWaits(t *testing.T) {
 	})
 }
 
-// Once an expiry was offered, nobody is told that the session lives, until the outcome is applied or the term is over.
-// It stays so when the term ends first: the entry may be executed all the same, and a KeepAlive whose confirm round
-// ended in time may come to its answer late.
+// Once an expiry was offered, nobody is told that the session lives, until the outcome is applied
+// or the term is over. It stays so when the term ends first: the entry may be executed all the
+// same, and a KeepAlive whose confirm round ended in time may come to its answer late.
 func TestEndingSessionIsNotRenewed(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		id := n.session(sessionLease, false)
@@ -120,18 +122,18 @@ func TestEndingSessionIsNotRenewed(t *testing.T) {
 			t.Helper()
 			l.leases.mu.Lock()
 			defer l.leases.mu.Unlock()
-			return l.leases.answer(&wire.KeepAlive{Sessions: []uint64{id}}, n.clock.Mono())[0]
+			return l.leases.buildAnswer(&wire.KeepAlive{Sessions: []uint64{id}}, n.clock.Mono())[0]
 		}
 		l := New(n.Node, n.Raft.CurrentTerm())
-		l.wg.Go(l.confirmer.run)
+		l.wg.Go(l.confirmer.runRounds)
 		l.leases.mu.sessions.Set(id, 0)
 		if got := answer(l); got != wire.RenewAlive {
 			t.Fatalf("before: %d", got)
 		}
 		n.Pause(true) // what is offered does not get into the log
-		l.wg.Go(func() { l.leases.expire(n.clock.Mono() + time.Hour) })
+		l.wg.Go(func() { l.leases.expireSessions(n.clock.Mono() + time.Hour) })
 		synctest.Wait()
-		if b, err := l.leases.keepAlive(t.Context(), &wire.KeepAlive{Sessions: []uint64{id}}); err != nil || b[0] != wire.RenewUnknown {
+		if b, err := l.leases.serveKeepAlive(t.Context(), &wire.KeepAlive{Sessions: []uint64{id}}); err != nil || b[0] != wire.RenewUnknown {
 			t.Errorf("KeepAlive while the expiry is on its way: %v, %v", b, err)
 		}
 		l.cancel()

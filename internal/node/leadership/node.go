@@ -26,71 +26,77 @@ type Settings struct {
 	Level            uint32 // feature level of this release
 	HeartbeatTimeout time.Duration
 	ElectionTimeout  time.Duration
-	AutoReplace      time.Duration // 0 = members are not replaced by themselves
+	AutoReplace      time.Duration // 0 = members are never replaced automatically
 	Diskless         bool          // members have no disks with which they could come back
-	Expect           int           // with Diskless: while fewer voters answer, no node waits for its trial
-	Limits           rule.Limits
+	// Expect matters only with Diskless. While fewer voters answer, no node waits for its trial.
+	Expect int
+	Limits rule.Limits
 }
 
-// Node is what a term needs of the node that it runs on. It is set before the first term and not changed.
-// Functions may be called concurrently.
+// Node is what a term needs of the node that it runs on. It is set before the first term and not
+// changed. Functions may be called concurrently.
 type Node struct {
 	*life.Group
 	Settings
 	Server      raft.ServerID
-	CallTimeout time.Duration // bounds a call to a member that is silent but not known to be gone
+	CallTimeout time.Duration // limits a call to a member that is silent but not known to be gone
 	Clock       clock.Clock
 	Logger      *slog.Logger
 
 	Raft      *raft.Raft
 	Peers     Peers
 	Log       Log
-	Marks     *audit.Marks     // of this node
-	ReadLease *readlease.Voter // of this node
+	Marks     *audit.Marks     // this node's recent state hashes
+	ReadLease *readlease.Voter // this node's read lease promises
 
-	Witness *witness.Voter // nil = this node has none
+	Witness *witness.Voter // nil if this node has no witness
 
-	// AwaitFuture waits for one of raft's futures, and never for ever.
+	// AwaitFuture waits for one of raft's futures. It never blocks forever.
 	AwaitFuture func(raft.Future) error
-	// Root gives the state that is applied here.
+	// Root returns the state that this node has applied.
 	Root func() *state.State
-	// At waits until everything up to an index is applied here, and gives a state that has it.
+	// At waits until this node has applied the log up to index, and returns that state or a newer
+	// one.
 	At func(ctx context.Context, index uint64) (*state.State, error)
-	// Led is told that this node led the cell at a moment after started, by Clock.Boot.
+	// Led is called when a confirm round has proved that this node led the cell at some moment
+	// after started, by Clock.Boot.
 	Led func(started time.Duration)
-	// Room gives what this node's disk has room for.
+	// Room returns how much free space this node's disk has.
 	Room func() wire.Room
-	// Refused is told that a limit has had a call refused.
+	// Refused is called when a limit has caused a call to be refused.
 	Refused func()
 	// Stalled reports whether a write to the disk is taking so long that this node should not lead.
 	Stalled func() bool
 	// Leaves reports whether a member, which may be this one, has said that it is about to end.
 	Leaves func(raft.ServerID) bool
-	// Trial gives what is left of this node's trial. Only with Diskless.
+	// Trial returns the remaining time of this node's trial. It is used only with Diskless.
 	Trial func() time.Duration
-	// FindHeir gives a nonvoter that stays and wants a vote, or "". Only with Diskless.
+	// FindHeir returns a nonvoter that is not closing and wants a vote, or "". It is used only with
+	// Diskless.
 	FindHeir func(context.Context) raft.ServerID
 }
 
-// Log is the way of commands into the log, on the node that leads. None of its methods but Offer and Decide waits for anything.
+// Log appends commands to the raft log on the leader. Only Offer and Decide block.
 type Log interface {
-	// Offer brings a command into the log in term, past everything that waits. The command must change nothing that clients cache.
-	// Offer reports whether it was executed here.
+	// Offer appends a command in the given term, ahead of all queued commands. The command must
+	// change nothing that clients cache. Offer reports whether this node has applied the command.
 	Offer(term uint64, c *command.Command) bool
-	// Decide brings a decision of the leader's own into the log, ahead of what callers write, and reports whether the state
-	// machine answered it before ctx ended. If not it may be executed yet.
+	// Decide appends one of the leader's own commands, ahead of the writes of callers. It reports
+	// whether the state machine answered before ctx ended. If not, the command may still be
+	// applied.
 	Decide(ctx context.Context, c *command.Command) bool
-	// Resume is told of commands that need not wait any longer.
+	// Resume is called with delayed commands that may now be proposed.
 	Resume(ready []Admission)
-	// Wake makes the queue look again whether the term is Open.
+	// Wake makes the queue check again whether the term is Open.
 	Wake()
-	// Pause has everything that is not on its way yet wait, or lets it go on.
+	// Pause stops or resumes the proposing of queued commands. Commands in flight continue.
 	Pause(on bool)
-	// Idle reports whether nothing is on its way.
+	// Idle reports whether no command is in flight.
 	Idle() bool
 }
 
-// Peers is the way to the other members. *transport.Transport is one, and has the comments.
+// Peers is what a term needs to reach the other members. *transport.Transport implements it, and
+// documents the methods.
 type Peers interface {
 	Call(ctx context.Context, to raft.ServerID, k wire.Kind, payload []byte) ([]byte, error)
 	CallAddr(ctx context.Context, addr string, k wire.Kind, payload []byte) (transport.PeerInfo, []byte, error)
@@ -99,11 +105,11 @@ type Peers interface {
 	CellID() wire.CellID
 	Progress(id raft.ServerID) (p witness.Progress, silent time.Duration)
 	Silence() time.Duration
-	// AwaitRaft comes before a change of the server's address.
+	// AwaitRaft must be called before the server's address is changed.
 	AwaitRaft(ctx context.Context, id raft.ServerID) error
 }
 
-// Configuration is raft's latest, committed or not.
+// Configuration returns raft's latest configuration, which may not be committed yet.
 func Configuration(r *raft.Raft) raft.Configuration {
 	f := r.GetConfiguration()
 	if f.Error() != nil {
@@ -112,7 +118,7 @@ func Configuration(r *raft.Raft) raft.Configuration {
 	return f.Configuration()
 }
 
-// Voters are the ServerIDs that have a vote in it.
+// Voters returns the ids of the voters in raft's latest configuration.
 func Voters(r *raft.Raft) []raft.ServerID {
 	servers := Configuration(r).Servers
 	ids := make([]raft.ServerID, 0, len(servers))
@@ -134,8 +140,8 @@ func FindServer(c raft.Configuration, id raft.ServerID) (raft.Server, bool) {
 	return raft.Server{}, false
 }
 
-// findNode finds the server of a node.
-func findNode(c raft.Configuration, id string) (raft.Server, bool) {
+// findByNodeID finds the server with the given node ID, whatever its incarnation.
+func findByNodeID(c raft.Configuration, id string) (raft.Server, bool) {
 	for _, s := range c.Servers {
 		if transport.NodeID(s.ID) == id {
 			return s, true
@@ -144,8 +150,8 @@ func findNode(c raft.Configuration, id string) (raft.Server, bool) {
 	return raft.Server{}, false
 }
 
-// findAddr finds who has an address.
-func findAddr(c raft.Configuration, addr raft.ServerAddress) (raft.Server, bool) {
+// findByAddr finds the server with the given address.
+func findByAddr(c raft.Configuration, addr raft.ServerAddress) (raft.Server, bool) {
 	for _, s := range c.Servers {
 		if s.Address == addr {
 			return s, true
@@ -154,6 +160,6 @@ func findAddr(c raft.Configuration, addr raft.ServerAddress) (raft.Server, bool)
 	return raft.Server{}, false
 }
 
-func (n *Node) configuration() raft.Configuration { return Configuration(n.Raft) }
+func (n *Node) latestConfiguration() raft.Configuration { return Configuration(n.Raft) }
 
-func (n *Node) voters() []raft.ServerID { return Voters(n.Raft) }
+func (n *Node) voterIDs() []raft.ServerID { return Voters(n.Raft) }

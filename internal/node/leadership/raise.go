@@ -8,8 +8,9 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// raise raises the cell's level as far as its members allow. It ends when nothing is left to raise.
-func (t *Term) raise() {
+// runLevelRaiser raises the cell's feature level as far as its members allow. It returns when the
+// cell has the level of this release.
+func (t *Term) runLevelRaiser() {
 	n := t.node
 	for n.Root().Level() < n.Level {
 		pause := time.NewTimer(5 * n.HeartbeatTimeout)
@@ -19,44 +20,47 @@ func (t *Term) raise() {
 			pause.Stop()
 			return
 		}
-		t.raiseOnce()
+		t.tryRaiseLevel()
 	}
 }
 
-// raiseFirst raises the level of a cell in which nothing has been done yet before anything is, so that the first calls find
-// it as all later ones do. All founders have just answered each other; one that does not answer is waited for, but not for
-// long.
-func (t *Term) raiseFirst() {
+// raiseLevelOfNewCell raises the feature level of a new cell before its first write, so that the
+// first calls find the same features as later calls. All founders have just answered each other, so
+// it waits only briefly for a silent one.
+func (t *Term) raiseLevelOfNewCell() {
 	n := t.node
 	if n.Root().Revision() > 1 || n.Root().Level() >= n.Level {
 		return
 	}
 	ctx, cancel := context.WithTimeout(t.ctx, 5*n.HeartbeatTimeout)
 	defer cancel()
-	for !t.raiseOnce() && n.Pause(ctx, 5*pace.Retry) == nil {
+	for !t.tryRaiseLevel() && n.Pause(ctx, 5*pace.Retry) == nil {
 	}
 }
 
-// raiseOnce reports whether all members told how much they know.
-func (t *Term) raiseOnce() bool {
+// tryRaiseLevel raises the cell's feature level to the lowest level of its members. It reports
+// whether the levels of all members were known.
+func (t *Term) tryRaiseLevel() bool {
 	n := t.node
-	// Nobody is taken in meanwhile; see changer.add.
-	if t.changer.begin(t.ctx, "raising the feature level") != nil {
+	// Hold the slot, so that no member is added meanwhile; see memberChanger.addMember.
+	if t.changer.acquireSlot(t.ctx, "raising the feature level") != nil {
 		return false
 	}
-	defer t.changer.end()
-	level := t.lowest()
-	if level > n.Root().Level() && n.Log.Offer(t.number, &command.Command{Kind: command.KindRaiseLevel, Term: t.number, Level: level}) {
+	defer t.changer.releaseSlot()
+	level := t.lowestMemberLevel()
+	raise := &command.Command{Kind: command.KindRaiseLevel, Term: t.number, Level: level}
+	if level > n.Root().Level() && n.Log.Offer(t.number, raise) {
 		n.Logger.Info("feature level raised", "level", level)
 	}
 	return level > 0
 }
 
-// lowest gives the lowest level of all members, 0 while one of them does not answer.
-func (t *Term) lowest() uint32 {
+// lowestMemberLevel returns the lowest feature level of all members, or 0 if a member does not
+// answer.
+func (t *Term) lowestMemberLevel() uint32 {
 	n := t.node
 	level := n.Level
-	for _, s := range n.nodes() {
+	for _, s := range n.serversWithoutWitness() {
 		if s.ID == n.Server {
 			continue
 		}

@@ -12,63 +12,66 @@ import (
 	"github.com/chubbygo/chubby/internal/state/level"
 )
 
-// leasing reports whether voters may be asked for read leases, and reads be answered from memory under them. While this node's disk
-// hangs others are to take over, and votes must not wait for what it was promised.
-func (t *Term) leasing() bool {
-	return !t.retired.Load() && !t.node.Stalled() && t.node.Root().Level() >= level.LocalReads
+// mayUseReadLeases reports whether this leader may ask voters for read leases and answer reads
+// under them. It may not while its disk hangs: another node should take over then, and the election
+// must not wait for promises to this leader.
+func (t *Term) mayUseReadLeases() bool {
+	return !t.readLeasesSuspended.Load() && !t.node.Stalled() && t.node.Root().Level() >= level.LocalReads
 }
 
-// LocalIndex is ReadIndex for a node that may answer from memory: while this one has a lease nobody else can have acknowledged
-// anything, and nobody need be asked. The index is read before the clock. See internal/protocol/readlease.
+// LocalIndex is ReadIndex for a node that may answer from memory. While this leader has a read
+// lease, no other leader can have acknowledged a write, so no confirm round is needed. The index is
+// read before the clock. See internal/protocol/readlease.
 func (t *Term) LocalIndex(ctx context.Context) (uint64, error) {
 	index := t.node.Raft.CommitIndex()
 	lease := readlease.Lease(t.node.HeartbeatTimeout)
-	left := time.Duration(t.leased.Load()) - t.node.Clock.Boot()
+	left := time.Duration(t.readLeaseUntil.Load()) - t.node.Clock.Boot()
 	if left > 0 {
-		if left < lease/2 { // so that one who reads on and on never waits
-			life.Wake(t.renew)
+		if left < lease/2 { // Renew early, so that a steady reader never waits.
+			life.Wake(t.renewReadLease)
 		}
 		return index, nil
 	}
-	_, err := t.confirmer.lease(ctx)
+	_, err := t.confirmer.confirmWithLease(ctx)
 	return index, err
 }
 
-// keepLease renews the lease when it is used, until the term ends.
-func (t *Term) keepLease() {
+// runReadLeaseRenewal renews the read lease while readers use it, until the term ends.
+func (t *Term) runReadLeaseRenewal() {
 	for {
 		select {
-		case <-t.renew:
-			_, _ = t.confirmer.lease(t.ctx) // without it the lease runs out, and the next read asks
+		case <-t.renewReadLease:
+			_, _ = t.confirmer.confirmWithLease(t.ctx) // After a failure the lease expires, and the next read asks.
 		case <-t.ctx.Done():
 			return
 		}
 	}
 }
 
-// retire gives up what keeps others from being elected, so that a planned change of leaders need not wait: this node's own lease,
-// then what members keep under it, and last the voters' word, that of the successor above all. What is not given up in time
-// costs the successor that time and no more. resume takes leases up again, for a leader that stays.
-func (t *Term) retire(ctx context.Context, successor raft.ServerID) (resume func()) {
+// suspendReadLeases ends the read leases before a handover, so that the election need not wait for
+// them. It gives up this node's own lease, then flushes the members' caches, and last releases the
+// voters' promises, above all the successor's. A promise that is not released in time only delays
+// the successor until it expires. resume allows read leases again, if this node stays leader.
+func (t *Term) suspendReadLeases(ctx context.Context, successor raft.ServerID) (resume func()) {
 	n, c := t.node, t.confirmer
-	resume = func() { t.retired.Store(false) }
-	t.retired.Store(true)
-	c.mu.Lock() // a round that ends after this sees it
-	t.leased.Store(0)
-	number, leased := c.mu.number, c.mu.leased
-	c.mu.retired = number
+	resume = func() { t.readLeasesSuspended.Store(false) }
+	t.readLeasesSuspended.Store(true)
+	c.mu.Lock() // A round that ends after this lock sees the suspension.
+	t.readLeaseUntil.Store(0)
+	number, leased := c.mu.number, c.mu.leaseRequested
+	c.mu.suspendedUpTo = number
 	c.mu.Unlock()
 	if !leased {
 		return resume
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.readLeaseTime())
 	defer cancel()
-	if !t.caches.emptyMembers(ctx) {
+	if !t.caches.flushMemberCaches(ctx) {
 		return resume
 	}
 	n.ReadLease.Release(t.number, number)
 	payload := wire.AppendReadLease(nil, &wire.ReadLease{Term: t.number, Round: number})
-	voters := n.voters()
+	voters := n.voterIDs()
 	released := make(chan raft.ServerID, len(voters))
 	for _, id := range voters {
 		if id != n.Server {
@@ -80,7 +83,7 @@ func (t *Term) retire(ctx context.Context, successor raft.ServerID) (resume func
 		}
 	}
 	ready := false
-	for missing := len(voters) / 2; missing > 0 || !ready; missing-- { // with this node a majority
+	for missing := len(voters) / 2; missing > 0 || !ready; missing-- { // With this node, these voters are a majority.
 		select {
 		case id := <-released:
 			ready = ready || id == successor
@@ -95,9 +98,10 @@ func (c *confirmer) readLeaseTime() time.Duration {
 	return readlease.Time(readlease.Lease(c.term.node.HeartbeatTimeout))
 }
 
-// AnswerReadLease is AnswerConfirm with a promise, which comes before the look at the term: a vote that was given earlier has changed
-// that, and a later one waits. Only a leader that raft follows now is promised anything: who has given it up is about to vote for
-// another.
+// AnswerReadLease is AnswerConfirm with the promise of a read lease. The voter promises before it
+// reads its term: an earlier vote has changed the term, and a later vote waits for the promise. A
+// voter promises only to a leader that its raft follows now. A voter that has given up on its
+// leader is about to vote for another.
 func AnswerReadLease(r *raft.Raft, t *readlease.Voter, room wire.Room, question []byte) ([]byte, error) {
 	q, err := wire.ParseReadLease(question)
 	if err != nil {
@@ -105,44 +109,46 @@ func AnswerReadLease(r *raft.Raft, t *readlease.Voter, room wire.Room, question 
 	}
 	promised := false
 	switch {
-	case r == nil || r.CurrentTerm() != q.Term: // nothing is promised to a leader of the past
+	case r == nil || r.CurrentTerm() != q.Term: // A leader of another term gets no promise.
 	case q.For == 0:
 		t.Release(q.Term, q.Round)
-	case follows(r):
+	case knowsLeader(r):
 		promised = t.Promise(q.For, q.Term, q.Round)
 	}
 	answer := answerConfirm(r, room, q.Term)
 	if promised && answer[0] != 0 {
-		answer[0] |= confirmReadLease
+		answer[0] |= confirmReadLeaseBit
 	}
 	return answer, nil
 }
 
-// follows reports whether raft knows a leader of its term, or is that.
-func follows(r *raft.Raft) bool {
+// knowsLeader reports whether raft knows a leader of its current term, which may be this node.
+func knowsLeader(r *raft.Raft) bool {
 	leader, _ := r.LeaderWithID()
 	return leader != ""
 }
 
-// awaitOldLeases delays a change of members until no read lease is left from before the previous change:
-// majorities of configurations that are one change apart share a voter, those of others need not.
-func (c *changer) awaitOldLeases(ctx context.Context) error {
+// awaitOldLeases delays a change of members until all read leases from before the previous change
+// have ended. The majorities of two configurations share a voter only if the configurations are at
+// most one change apart.
+func (c *memberChanger) awaitOldLeases(ctx context.Context) error {
 	n := c.term.node
 	c.term.confirmer.mu.Lock()
-	leased := c.term.confirmer.mu.leased
+	leased := c.term.confirmer.mu.leaseRequested
 	c.term.confirmer.mu.Unlock()
 	c.mu.Lock()
-	last := c.mu.last
+	last := c.mu.lastChange
 	c.mu.Unlock()
 	if !leased || last == 0 {
-		return nil // a round that begins now looks at the configuration as it is now
+		return nil // A round that begins from now on sees the current configuration.
 	}
-	for left := time.Duration(1); left > 0; {
-		if left = last + readlease.Time(readlease.Max) - n.Clock.Boot(); left > 0 {
-			if err := n.Pause(ctx, left); err != nil {
-				return err
-			}
+	for {
+		left := last + readlease.Time(readlease.Max) - n.Clock.Boot()
+		if left <= 0 {
+			return nil
+		}
+		if err := n.Pause(ctx, left); err != nil {
+			return err
 		}
 	}
-	return nil
 }

@@ -28,7 +28,9 @@ func inLeasing(t *testing.T, n int, f func(t *testing.T, b *bench, lead *testNod
 	})
 }
 
-func (t *Term) lease() time.Duration { return time.Duration(t.leased.Load()) - t.node.Clock.Boot() }
+func (t *Term) lease() time.Duration {
+	return time.Duration(t.readLeaseUntil.Load()) - t.node.Clock.Boot()
+}
 
 // clockThat does something whenever somebody looks at it.
 type clockThat struct {
@@ -52,7 +54,7 @@ func TestAnswerReadLease(t *testing.T) {
 			return answer[0]
 		}
 		tr := readlease.New(clock.Time())
-		const yes = confirmYes | byte(wire.RoomLow)<<confirmRoom
+		const yes = confirmYesBit | byte(wire.RoomLow)<<confirmRoomShift
 		for _, c := range []struct {
 			q       wire.ReadLease
 			want    byte
@@ -60,7 +62,7 @@ func TestAnswerReadLease(t *testing.T) {
 		}{
 			{wire.ReadLease{Term: term - 1, For: time.Millisecond, Round: 1}, 0, false},
 			{wire.ReadLease{Term: term + 1, For: time.Millisecond, Round: 1}, 0, false},
-			{wire.ReadLease{Term: term, For: time.Millisecond, Round: 1}, yes | confirmReadLease, true},
+			{wire.ReadLease{Term: term, For: time.Millisecond, Round: 1}, yes | confirmReadLeaseBit, true},
 			{wire.ReadLease{Term: term, Round: 1}, yes, false},
 		} {
 			if got := ask(tr, c.q); got != c.want {
@@ -93,8 +95,9 @@ func TestAnswerReadLease(t *testing.T) {
 	})
 }
 
-// A voter that has given its leader up, and has not voted yet, is of the same term and promises nothing more. Nor does a leader ask while
-// its disk hangs. So whoever replaces it waits for no read lease.
+// A voter that has given its leader up, and has not voted yet, is of the same term and promises
+// nothing more. Nor does a leader ask while its disk hangs. So whoever replaces it waits for no
+// read lease.
 func TestNoReadLeaseForALeaderThatIsGivenUp(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, b *bench, lead *testNode, term *Term) {
 		var voter *testNode
@@ -110,12 +113,12 @@ func TestNoReadLeaseForALeaderThatIsGivenUp(t *testing.T) {
 			}
 			return answer[0]
 		}
-		if got := ask(); got&confirmReadLease == 0 {
+		if got := ask(); got&confirmReadLeaseBit == 0 {
 			t.Errorf("%b from a voter that follows", got)
 		}
 		voter.partition(true)
 		time.Sleep(5 * testHeartbeat)
-		if got := ask(); got&confirmReadLease != 0 || got&confirmYes == 0 {
+		if got := ask(); got&confirmReadLeaseBit != 0 || got&confirmYesBit == 0 {
 			t.Errorf("%b from a voter that follows nobody", got)
 		}
 		voter.partition(false)
@@ -127,7 +130,8 @@ func TestNoReadLeaseForALeaderThatIsGivenUp(t *testing.T) {
 	})
 }
 
-// A lease comes with the promises of a majority, counts from before they were asked, and is renewed while it is used.
+// A lease comes with the promises of a majority, counts from before they were asked, and is renewed
+// while it is used.
 func TestLease(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, b *bench, lead *testNode, term *Term) {
 		read := func(want error) {
@@ -184,7 +188,8 @@ func TestNoLease(t *testing.T) {
 	})
 }
 
-// Who is about to hand over has no lease, gets none, and leaves the voters free. Who stays has one again.
+// Who is about to hand over has no lease, gets none, and leaves the voters free. Who stays has one
+// again.
 func TestRetire(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, b *bench, lead *testNode, term *Term) {
 		read := func() {
@@ -198,7 +203,7 @@ func TestRetire(t *testing.T) {
 		if successor == lead {
 			successor = b.nodes[1]
 		}
-		resume := term.retire(t.Context(), successor.Server)
+		resume := term.suspendReadLeases(t.Context(), successor.Server)
 		start := time.Now()
 		for _, s := range []*testNode{lead, successor} {
 			if err := s.ReadLease.Wait(t.Context()); err != nil || time.Since(start) > 0 {
@@ -221,7 +226,7 @@ func TestChangesKeepApart(t *testing.T) {
 		change := func() time.Duration {
 			t.Helper()
 			start := time.Now()
-			if err := term.changer.change(t.Context(), "a test", func(conf raft.Configuration) (offer, error) {
+			if err := term.changer.changeConfig(t.Context(), "a test", func(conf raft.Configuration) (configChange, error) {
 				for _, s := range conf.Servers {
 					if s.ID != lead.Server {
 						return func(r *raft.Raft, timeout time.Duration) raft.IndexFuture { return r.RemoveServer(s.ID, 0, timeout) }, nil

@@ -10,38 +10,42 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Automatic repair, with Options.AutoReplace: the cell leader replaces voters that are gone by nonvoters that wait. It goes
-// step by step, and nextRepair decides on each afresh, by the configuration and by what this leader has seen. Nothing else
-// is remembered, so that a leader who finds the work half done goes on where it stands.
+// With Options.AutoReplace, the cell leader replaces dead voters by waiting nonvoters. It works in
+// steps, and nextRepair chooses each step anew, from the configuration and from the liveness that
+// this leader has observed. Nothing else is remembered, so a new leader can continue a repair that
+// is half done.
 
-// Liveness is what a leader has seen of a member, in its own term.
+// Liveness says whether a member answers the leader, as observed in the current term.
 type Liveness struct {
 	Answers bool
-	Lasts   time.Duration // for how long that has been so, while a majority answered
+	Lasts   time.Duration // how long Answers has been unchanged, counted while a majority answered
 }
 
-// repair is one step: a member gets a vote, or is removed. The zero value is none.
-type repair struct {
-	server raft.ServerID
-	vote   bool
+// repairStep is one step of an automatic repair: a member gets a vote, or is removed. The zero
+// value means that nothing is to be done.
+type repairStep struct {
+	server  raft.ServerID
+	promote bool
 }
 
-func (r repair) String() string {
-	if r.vote {
+func (r repairStep) String() string {
+	if r.promote {
 		return "the vote of " + transport.NodeID(r.server) + " in the place of a dead member"
 	}
 	return "removing " + transport.NodeID(r.server) + ", which is dead"
 }
 
-// nextRepair decides on the next step. after is Options.AutoReplace: how long a voter must be silent to count as dead, and
-// how long a nonvoter must answer to get a vote.
+// nextRepair decides on the next step. after is Options.AutoReplace: how long a voter must be
+// silent to count as dead, and how long a nonvoter must answer to get a vote.
 //
-// An odd number of voters gets one more: it can lose as many as before, and while the dead one is a member it may still
-// come back and help. An even number tolerates no more failures than the odd one below it. So there the dead one goes, also
-// when nobody took its place.
+// With an odd number of voters, a spare gets a vote. The cell then tolerates as many failures as
+// before, and the dead voter may still come back and help. An even number tolerates no more
+// failures than the odd number below it. So with an even number the dead voter is removed, even if
+// no spare has taken its place.
 //
-// Diskless members never come back. So each that is dead goes, with or without a vote, and nextVote gives the votes.
-func nextRepair(servers []raft.Server, seen map[raft.ServerID]Liveness, after time.Duration, diskless bool) repair {
+// Members without disks never come back. So each dead one is removed, voter or not, and nextVote
+// assigns the votes.
+func nextRepair(servers []raft.Server, seen map[raft.ServerID]Liveness, after time.Duration, diskless bool) repairStep {
 	voters, alive := 0, 0
 	var dead, spare raft.ServerID
 	for _, s := range servers {
@@ -63,31 +67,33 @@ func nextRepair(servers []raft.Server, seen map[raft.ServerID]Liveness, after ti
 	}
 	switch {
 	case dead == "" || alive <= voters/2:
-		return repair{}
+		return repairStep{}
 	case voters%2 == 0 || diskless:
-		return repair{server: dead}
+		return repairStep{server: dead}
 	case spare != "":
-		return repair{server: spare, vote: true}
+		return repairStep{server: spare, promote: true}
 	}
-	return repair{}
+	return repairStep{}
 }
 
-// repairer watches which members answer, and replaces dead ones, for one term. It belongs to one goroutine.
+// repairer tracks which members answer, and replaces dead members, for one term. Only one goroutine
+// uses it.
 type repairer struct {
-	term *Term
-	seen map[raft.ServerID]Liveness
+	term     *Term
+	liveness map[raft.ServerID]Liveness
 }
 
-// look notes who has answered lately, passed after the last look, and reports whether it saw anything. When most voters are
-// silent it is this node that was away or is cut off, and that says nothing of the others.
-func (w *repairer) look(passed time.Duration) bool {
+// updateLiveness records which members have answered recently. passed is the time since the last
+// call. If no majority of the voters answers, it records nothing and returns false: this node was
+// paused or is cut off, so the silence says nothing about the others.
+func (w *repairer) updateLiveness(passed time.Duration) bool {
 	n := w.term.node
 	seen := make(map[raft.ServerID]Liveness)
 	voters, alive := 0, 0
-	for _, s := range n.configuration().Servers {
+	for _, s := range n.latestConfiguration().Servers {
 		_, silent, ok := n.Peers.Matched(s.ID)
 		now := Liveness{Answers: s.ID == n.Server || ok && silent < 2*n.HeartbeatTimeout}
-		if before, known := w.seen[s.ID]; known && before.Answers == now.Answers {
+		if before, known := w.liveness[s.ID]; known && before.Answers == now.Answers {
 			now.Lasts = before.Lasts + passed
 		}
 		seen[s.ID] = now
@@ -101,32 +107,33 @@ func (w *repairer) look(passed time.Duration) bool {
 	if alive <= voters/2 {
 		return false
 	}
-	w.seen = seen
-	w.term.changer.seen.Store(&seen)
+	w.liveness = seen
+	w.term.changer.liveness.Store(&seen)
 	return true
 }
 
-// next is the next step by what was seen last.
-func (w *repairer) next(c raft.Configuration) repair {
-	return nextRepair(c.Servers, w.term.changer.claims.without(w.seen), w.term.node.AutoReplace, w.term.node.Diskless)
+// nextStep returns the next repair step, based on the last recorded liveness.
+func (w *repairer) nextStep(c raft.Configuration) repairStep {
+	n, liveness := w.term.node, w.term.changer.requests.exemptReplaceable(w.liveness)
+	return nextRepair(c.Servers, liveness, n.AutoReplace, n.Diskless)
 }
 
-// repair looks after the members until the term ends. It counts time in looks: one that comes late, because this
-// process stood still, counts no more than another.
-func (t *Term) repair() {
+// runRepairs checks the members every heartbeat and replaces dead ones, until the term ends. It
+// measures time by counting checks, so a pause of this process adds nothing to a member's silence.
+func (t *Term) runRepairs() {
 	n := t.node
-	every := n.HeartbeatTimeout
+	interval := n.HeartbeatTimeout
 	w := &repairer{term: t}
 	ticks := make(chan struct{}, 1)
 	for {
-		stop := n.Clock.AfterFunc(pace.Together(every), func() { ticks <- struct{}{} }) // cap 1, one timer at a time
+		stop := n.Clock.AfterFunc(pace.Together(interval), func() { ticks <- struct{}{} }) // cap 1, one timer at a time
 		select {
 		case <-ticks:
 		case <-t.ctx.Done():
 			stop()
 			return
 		}
-		if !w.look(every) || n.AutoReplace == 0 {
+		if !w.updateLiveness(interval) || n.AutoReplace == 0 {
 			continue
 		}
 		if n.Diskless {
@@ -134,35 +141,37 @@ func (t *Term) repair() {
 				n.Logger.Debug("a vote is not moved yet", "err", err)
 			}
 		}
-		if r := w.next(n.configuration()); r != (repair{}) {
-			if err := w.mend(r); err != nil {
+		if r := w.nextStep(n.latestConfiguration()); r != (repairStep{}) {
+			if err := w.executeStep(r); err != nil {
 				n.Logger.Debug("a dead member is not replaced yet", "next", r.String(), "err", err)
 			}
 		}
 	}
 }
 
-// mend takes one step, unless it is not the next one any more when its turn comes.
-func (w *repairer) mend(r repair) error {
+// executeStep carries out one repair step, unless the step is no longer due when it gets the slot.
+func (w *repairer) executeStep(r repairStep) error {
 	c := w.term.changer
-	if r.vote {
-		steady, err := c.keepsUp(w.term.ctx, r.server)
+	if r.promote {
+		steady, err := c.awaitCaughtUp(w.term.ctx, r.server)
 		if err != nil {
 			return err
 		}
 		if !steady {
-			w.seen = maps.Clone(w.seen)
-			w.seen[r.server] = Liveness{Answers: true} // it does not keep up; the next one may, and this one begins anew
+			w.liveness = maps.Clone(w.liveness)
+			// The spare does not keep up with the log. Restart its count, so that another spare is
+			// tried first.
+			w.liveness[r.server] = Liveness{Answers: true}
 			return nil
 		}
 	}
-	return c.change(w.term.ctx, r.String(), func(conf raft.Configuration) (offer, error) {
+	return c.changeConfig(w.term.ctx, r.String(), func(conf raft.Configuration) (configChange, error) {
 		m, ok := FindServer(conf, r.server)
 		switch {
-		case !ok || !w.look(0) || w.next(conf) != r:
+		case !ok || !w.updateLiveness(0) || w.nextStep(conf) != r:
 			return nil, nil
-		case r.vote:
-			return voteFor(m), nil
+		case r.promote:
+			return promotionOf(m), nil
 		}
 		return removalOf(m.ID), nil
 	})

@@ -10,9 +10,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Every cell of one to nine voters, each of them well, silent for a moment or dead, with up to three nonvoters, is repaired
-// to the end, step by step. No step may leave the cell less able to lose members than it was, and the end must have no dead
-// voter that could be replaced.
+// Every cell of one to nine voters, each of them well, silent for a moment or dead, with up to
+// three nonvoters, is repaired to the end, step by step. No step may leave the cell less able to
+// lose members than it was, and the end must have no dead voter that could be replaced.
 func TestNextRepair(t *testing.T) {
 	const after = time.Minute
 	kinds := []struct {
@@ -67,7 +67,7 @@ func TestNextRepair(t *testing.T) {
 		for {
 			voters, alive, dead, waiting := tally()
 			r := nextRepair(servers, seen, after, false)
-			if r == (repair{}) {
+			if r == (repairStep{}) {
 				if dead > 0 && alive >= majority(voters) && (waiting > 0 || voters%2 == 0) {
 					t.Fatalf("%s: %d of %d voters stay dead, %d wait", history, dead, voters, waiting)
 				}
@@ -79,10 +79,10 @@ func TestNextRepair(t *testing.T) {
 				t.Fatalf("%s: with %d of %d alive, %d dead", history, alive, voters, dead)
 			}
 			i := slices.IndexFunc(servers, func(s raft.Server) bool { return s.ID == r.server })
-			if m := seen[r.server]; m.Lasts < after || m.Answers != r.vote || r.vote == (servers[i].Suffrage == raft.Voter) {
+			if m := seen[r.server]; m.Lasts < after || m.Answers != r.promote || r.promote == (servers[i].Suffrage == raft.Voter) {
 				t.Fatalf("%s: that one is %+v", history, m)
 			}
-			if r.vote {
+			if r.promote {
 				servers[i].Suffrage = raft.Voter
 			} else {
 				servers = slices.Delete(servers, i, i+1)
@@ -121,7 +121,8 @@ func TestNextRepair(t *testing.T) {
 	}
 }
 
-// Who has been dead for longer goes first, and of those who wait the one that has answered for longer gets the vote.
+// Who has been dead for longer goes first, and of those who wait the one that has answered for
+// longer gets the vote.
 func TestNextRepairChooses(t *testing.T) {
 	servers := []raft.Server{{ID: "a.1"}, {ID: "b.1"}, {ID: "c.1"}, {ID: "d.1"}, {ID: "e.1"}, {ID: "f.1", Suffrage: raft.Nonvoter}, {ID: "g.1", Suffrage: raft.Nonvoter}}
 	seen := map[raft.ServerID]Liveness{
@@ -134,24 +135,25 @@ func TestNextRepairChooses(t *testing.T) {
 		}
 		i := slices.IndexFunc(servers, func(s raft.Server) bool { return s.ID == r.server })
 		servers[i].Suffrage = raft.Voter
-		if !r.vote {
+		if !r.promote {
 			servers = slices.Delete(servers, i, i+1)
 		}
 	}
 }
 
-// Members that never come back go when they are dead, with or without a vote, as long as a majority lives. Nobody gets a vote that way.
+// Members that never come back go when they are dead, with or without a vote, as long as a majority
+// lives. Nobody gets a vote that way.
 func TestNextRepairOfDiskless(t *testing.T) {
 	servers := []raft.Server{{ID: "a.1"}, {ID: "b.1"}, {ID: "c.1"}, {ID: "d.1", Suffrage: raft.Nonvoter}, {ID: "e.1", Suffrage: raft.Nonvoter}}
 	for _, c := range []struct {
 		seen [5]Liveness
-		want repair
+		want repairStep
 	}{
-		{[5]Liveness{{true, 9}, {true, 9}, {true, 9}, {true, 9}, {true, 9}}, repair{}},
-		{[5]Liveness{{true, 9}, {true, 9}, {false, 5}, {true, 9}, {true, 9}}, repair{server: "c.1"}},
-		{[5]Liveness{{true, 9}, {true, 9}, {false, 4}, {true, 9}, {true, 9}}, repair{}},
-		{[5]Liveness{{true, 9}, {true, 9}, {true, 9}, {false, 5}, {false, 6}}, repair{server: "e.1"}},
-		{[5]Liveness{{true, 9}, {false, 9}, {false, 9}, {true, 9}, {false, 9}}, repair{}},
+		{[5]Liveness{{true, 9}, {true, 9}, {true, 9}, {true, 9}, {true, 9}}, repairStep{}},
+		{[5]Liveness{{true, 9}, {true, 9}, {false, 5}, {true, 9}, {true, 9}}, repairStep{server: "c.1"}},
+		{[5]Liveness{{true, 9}, {true, 9}, {false, 4}, {true, 9}, {true, 9}}, repairStep{}},
+		{[5]Liveness{{true, 9}, {true, 9}, {true, 9}, {false, 5}, {false, 6}}, repairStep{server: "e.1"}},
+		{[5]Liveness{{true, 9}, {false, 9}, {false, 9}, {true, 9}, {false, 9}}, repairStep{}},
 	} {
 		seen := make(map[raft.ServerID]Liveness)
 		for i, s := range servers {
@@ -163,19 +165,19 @@ func TestNextRepairOfDiskless(t *testing.T) {
 	}
 }
 
-// A repairer counts looks, not minutes, so that a leader that stood still takes nobody for dead; and while it hears from no
-// majority it has seen nothing.
+// A repairer counts looks, not minutes, so that a leader that stood still takes nobody for dead;
+// and while it hears from no majority it has seen nothing.
 func TestWatchman(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		w := &repairer{term: lead.term.Load()}
 		want := func(when string, looked bool, lasts time.Duration) {
 			t.Helper()
 			time.Sleep(10 * time.Second) // passes between looks
-			if got := w.look(time.Second); got != looked {
+			if got := w.updateLiveness(time.Second); got != looked {
 				t.Errorf("%s: look = %v", when, got)
 			}
 			for _, n := range b.nodes {
-				if p := w.seen[n.Server]; p != (Liveness{true, lasts}) {
+				if p := w.liveness[n.Server]; p != (Liveness{true, lasts}) {
 					t.Errorf("%s: %s is %+v", when, n.Server, p)
 				}
 			}

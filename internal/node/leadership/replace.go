@@ -18,276 +18,304 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// freshFor is for how long a fresh disk that asked counts as one that waits. It asks about every 5 s.
-const freshFor = 15 * time.Second
+// requestLifetime is how long a request for a replacement or a vote counts as pending after it was
+// last repeated. A node repeats its request about every 5 s.
+const requestLifetime = 15 * time.Second
 
-// Fresh is a node that wants the place of the member with its ID.
+// Fresh is a node with an empty disk that asks to replace the member with the same ID.
 type Fresh struct {
 	ID, Addr string
-	Waits    string        // for what
-	In       time.Duration // when it gets the place by itself, if nothing changes; 0 = never
+	Waits    string        // what the node waits for
+	In       time.Duration // the time until the automatic replacement, if nothing changes; 0 = never
 }
 
-// claims are the open requests of this term: fresh disks that want the place of a member, nonvoters that want a vote, and members that a
-// person wants replaced. A request is forgotten when nobody repeats it. Each map has at most one for each member.
-type claims struct {
+// pendingRequests are the open membership requests of this term: fresh disks that ask to replace a
+// member, nonvoters that ask for a vote, and members that an operator wants replaced. A request is
+// forgotten unless it is repeated. Each map has at most one request per member.
+type pendingRequests struct {
 	sync.Mutex
-	fresh  map[raft.ServerID]freshDisk // by the member's
-	votes  map[raft.ServerID]time.Time // nonvoters that asked for their vote, and when
-	wanted map[raft.ServerID]time.Time // by the member's: when somebody asked for that
+	freshDisks      map[raft.ServerID]freshDisk // by the server id of the member to replace
+	voteRequests    map[raft.ServerID]time.Time // when each nonvoter last asked for a vote
+	replaceRequests map[raft.ServerID]time.Time // when each member's replacement was last requested
 }
 
-// freshDisk is a node with an empty directory that asks for the place of the member with its ID.
+// freshDisk is a node with an empty directory that asks to replace the member with the same ID.
 type freshDisk struct {
-	server raft.ServerID
-	addr   string
-	at     time.Time
-	since  time.Time
-	why    error
-	in     time.Duration
+	server     raft.ServerID
+	addr       string
+	lastAsked  time.Time
+	firstAsked time.Time
+	waitReason error
+	grantedIn  time.Duration
 }
 
-// note keeps what became of a claim to the place of old.
-func (c *claims) note(old, server raft.ServerID, addr string, in time.Duration, why error) {
+// recordFreshDisk records that server asks to replace the member old, and the leader's answer.
+func (c *pendingRequests) recordFreshDisk(old, server raft.ServerID, addr string, in time.Duration, why error) {
 	c.Lock()
 	defer c.Unlock()
-	if c.fresh == nil {
-		c.fresh = make(map[raft.ServerID]freshDisk)
+	if c.freshDisks == nil {
+		c.freshDisks = make(map[raft.ServerID]freshDisk)
 	}
 	now := time.Now()
-	was := c.fresh[old]
+	was := c.freshDisks[old]
 	if was.server != server {
-		was.since = now
+		was.firstAsked = now
 	}
-	c.fresh[old] = freshDisk{server: server, addr: addr, at: now, since: was.since, why: why, in: in}
-}
-
-// of gives who wants the place of a member.
-func (c *claims) of(old raft.ServerID) (freshDisk, bool) {
-	c.Lock()
-	defer c.Unlock()
-	f, ok := c.fresh[old]
-	return f, ok && time.Since(f.at) < freshFor
-}
-
-func (c *claims) want(old raft.ServerID) {
-	c.Lock()
-	defer c.Unlock()
-	if c.wanted == nil {
-		c.wanted = make(map[raft.ServerID]time.Time)
+	c.freshDisks[old] = freshDisk{
+		server:     server,
+		addr:       addr,
+		lastAsked:  now,
+		firstAsked: was.firstAsked,
+		waitReason: why,
+		grantedIn:  in,
 	}
-	c.wanted[old] = time.Now()
 }
 
-func (c *claims) isWanted(old raft.ServerID, patience time.Duration) bool {
+// freshDiskFor returns the fresh disk that has recently asked to replace the member old.
+func (c *pendingRequests) freshDiskFor(old raft.ServerID) (freshDisk, bool) {
 	c.Lock()
 	defer c.Unlock()
-	at, ok := c.wanted[old]
-	return ok && time.Since(at) < patience
+	f, ok := c.freshDisks[old]
+	return f, ok && time.Since(f.lastAsked) < requestLifetime
 }
 
-// settled forgets the wish to replace a member that is none any more. Its successor counts as one that waits until it is a member:
-// whoever looks at the cell in between must not take it for a smaller one that is complete.
-func (c *claims) settled(old raft.ServerID) {
+func (c *pendingRequests) requestReplacement(old raft.ServerID) {
 	c.Lock()
 	defer c.Unlock()
-	delete(c.wanted, old)
-}
-
-// asksForVote notes that a nonvoter asks for its vote.
-func (c *claims) asksForVote(server raft.ServerID) {
-	c.Lock()
-	defer c.Unlock()
-	if c.votes == nil {
-		c.votes = make(map[raft.ServerID]time.Time)
+	if c.replaceRequests == nil {
+		c.replaceRequests = make(map[raft.ServerID]time.Time)
 	}
-	c.votes[server] = time.Now()
+	c.replaceRequests[old] = time.Now()
 }
 
-// awaitingVote gives the nonvoters that have asked for their vote lately, and can get it.
-func (c *claims) awaitingVote(conf raft.Configuration) (list []raft.ServerID) {
+func (c *pendingRequests) isReplacementRequested(old raft.ServerID, maxAge time.Duration) bool {
 	c.Lock()
 	defer c.Unlock()
-	for server, at := range c.votes {
+	at, ok := c.replaceRequests[old]
+	return ok && time.Since(at) < maxAge
+}
+
+// forgetReplacement drops the request to replace a member that has been removed. The fresh disk
+// stays listed as waiting until it is a member, so that an observer does not mistake the cell for a
+// complete smaller one.
+func (c *pendingRequests) forgetReplacement(old raft.ServerID) {
+	c.Lock()
+	defer c.Unlock()
+	delete(c.replaceRequests, old)
+}
+
+// recordVoteRequest records that a nonvoter asks for a vote.
+func (c *pendingRequests) recordVoteRequest(server raft.ServerID) {
+	c.Lock()
+	defer c.Unlock()
+	if c.voteRequests == nil {
+		c.voteRequests = make(map[raft.ServerID]time.Time)
+	}
+	c.voteRequests[server] = time.Now()
+}
+
+// awaitingVote returns the nonvoters that have recently asked for a vote, and can get one.
+func (c *pendingRequests) awaitingVote(conf raft.Configuration) (list []raft.ServerID) {
+	c.Lock()
+	defer c.Unlock()
+	for server, at := range c.voteRequests {
 		switch m, ok := FindServer(conf, server); {
-		case !ok || m.Suffrage == raft.Voter || time.Since(at) >= freshFor:
-			delete(c.votes, server)
-		case roomToVote(conf) == nil:
+		case !ok || m.Suffrage == raft.Voter || time.Since(at) >= requestLifetime:
+			delete(c.voteRequests, server)
+		case checkVoterLimit(conf) == nil:
 			list = append(list, server)
 		}
 	}
 	return list
 }
 
-// list gives those who wait, by ID. Those that are members now are forgotten.
-func (c *claims) list(conf raft.Configuration) (list []Fresh) {
+// listFreshDisks returns the fresh disks that wait, sorted by ID. It forgets disks that have become
+// members or have stopped asking.
+func (c *pendingRequests) listFreshDisks(conf raft.Configuration) (listFreshDisks []Fresh) {
 	c.Lock()
 	defer c.Unlock()
 	now := time.Now()
-	for old, f := range c.fresh {
-		if _, came := FindServer(conf, f.server); came || now.Sub(f.at) >= freshFor {
-			delete(c.fresh, old)
+	for old, f := range c.freshDisks {
+		if _, came := FindServer(conf, f.server); came || now.Sub(f.lastAsked) >= requestLifetime {
+			delete(c.freshDisks, old)
 			continue
 		}
 		w := Fresh{ID: transport.NodeID(old), Addr: f.addr}
-		if f.why != nil {
-			w.Waits = f.why.Error()
+		if f.waitReason != nil {
+			w.Waits = f.waitReason.Error()
 		} else if _, stays := FindServer(conf, old); !stays {
 			w.Waits = "the cell to take it in"
 		}
-		if f.in > 0 {
-			w.In = max(f.in-now.Sub(f.at), time.Millisecond)
+		if f.grantedIn > 0 {
+			w.In = max(f.grantedIn-now.Sub(f.lastAsked), time.Millisecond)
 		}
-		list = append(list, w)
+		listFreshDisks = append(listFreshDisks, w)
 	}
-	slices.SortFunc(list, func(a, b Fresh) int { return cmp.Compare(a.ID, b.ID) })
-	return list
+	slices.SortFunc(listFreshDisks, func(a, b Fresh) int { return cmp.Compare(a.ID, b.ID) })
+	return listFreshDisks
 }
 
-// Fresh gives the nodes that want the place of a member with their ID, and have asked lately.
-func (t *Term) Fresh() []Fresh { return t.changer.claims.list(t.node.configuration()) }
+// Fresh returns the nodes that have recently asked to replace the member with their ID.
+func (t *Term) Fresh() []Fresh {
+	return t.changer.requests.listFreshDisks(t.node.latestConfiguration())
+}
 
-// AwaitingVote gives the members that wait for their vote.
+// AwaitingVote returns the members that wait for a vote.
 func (t *Term) AwaitingVote() []raft.ServerID {
-	return t.changer.claims.awaitingVote(t.node.configuration())
+	return t.changer.requests.awaitingVote(t.node.latestConfiguration())
 }
 
-// judge is what this leader says to a fresh disk that wants the place of a member.
-func (c *changer) judge(conf raft.Configuration, old raft.ServerID, back bool) (in time.Duration, why error) {
+// checkClaim decides whether a fresh disk may replace the member old now; see Claim.Judge.
+func (c *memberChanger) checkClaim(conf raft.Configuration, old raft.ServerID, back bool) (in time.Duration, why error) {
 	n := c.term.node
-	seen := c.seen.Load()
+	seen := c.liveness.Load()
 	if seen == nil {
 		return 0, Busy{"the first look at the members"}
 	}
-	wanted := c.claims.isWanted(old, 2*n.CallTimeout)
+	wanted := c.requests.isReplacementRequested(old, 2*n.CallTimeout)
 	if wanted && !(*seen)[old].Answers && (*seen)[old].Lasts < n.Peers.Silence() {
-		return 0, Busy{"the first look at " + transport.NodeID(old)} // a new leader has not given it the time to answer
+		// A new leader has not yet given the old disk enough time to answer.
+		return 0, Busy{"the first look at " + transport.NodeID(old)}
 	}
 	return Claim{Old: old, Wanted: wanted, Back: back}.Judge(conf.Servers, *seen, n.AutoReplace)
 }
 
-// replaceDisk puts a fresh disk in the place of the member with its ID, if that may be: it removes the old one, and when that is
-// committed the new one is nobody's rival and is taken in like any other, without a vote at first. Never are both members, and no
-// vote passes from one disk to another.
-func (c *changer) replaceDisk(ctx context.Context, old raft.Server, server raft.ServerID, addr string) (level uint32, err error) {
+// replaceDisk makes way for a fresh disk with the ID of the member old, if the replacement is
+// allowed. It removes the old member. When that is committed, the caller adds the fresh disk like
+// any new node, at first without a vote. The two are never members at the same time, and no vote
+// passes from one disk to the other.
+func (c *memberChanger) replaceDisk(
+	ctx context.Context, old raft.Server, server raft.ServerID, addr string,
+) (level uint32, err error) {
 	n := c.term.node
 	id := transport.NodeID(old.ID)
-	a, level, err := c.visit(ctx, id, addr)
-	there, fresh := a.Server, a.Joins
+	a, level, err := c.probeNode(ctx, id, addr)
+	found, fresh := a.Server, a.Joins
 	switch {
 	case err != nil:
 		return 0, err
-	case there == old.ID:
+	case found == old.ID:
 		return 0, fmt.Errorf("%w: the old disk of %s answers at %s", fault.ErrConflict, id, addr)
-	case there != server || !fresh:
-		return 0, fmt.Errorf("%w: node %s at %s is not fresh; give it an empty directory", fault.ErrWrongCell, id, addr)
+	case found != server || !fresh:
+		return 0, fmt.Errorf("%w: node %s at %s is not fresh; give it an empty directory",
+			fault.ErrWrongCell, id, addr)
 	}
 	if n.Diskless && a.Diskless {
-		c.claims.want(old.ID) // the process has been started again, and the one before it had no disk that could come back
+		// The process was restarted, and its predecessor had no disk with which it could come back.
+		c.requests.requestReplacement(old.ID)
 	}
-	conf := n.configuration()
-	in, why := c.judge(conf, old.ID, false)
+	conf := n.latestConfiguration()
+	in, why := c.checkClaim(conf, old.ID, false)
 	if why == nil && string(old.Address) != addr {
-		if there, _, _, err := c.inspect(ctx, id, string(old.Address)); err == nil && there == old.ID {
-			in, why = c.judge(n.configuration(), old.ID, true)
+		if found, _, _, err := c.identifyNode(ctx, id, string(old.Address)); err == nil && found == old.ID {
+			in, why = c.checkClaim(n.latestConfiguration(), old.ID, true)
 		}
 	}
-	// Of several who ask at once, one has the old disk removed, which ends the wish of a person as well. So this look comes after the
-	// judgement.
-	conf = n.configuration()
+	// If several calls run at once, one of them removes the old disk, which also clears the
+	// operator's request. So check after checkClaim whether the old disk is still a member.
+	conf = n.latestConfiguration()
 	if _, stays := FindServer(conf, old.ID); !stays {
 		return level, nil
 	}
-	if err := c.canReplace(conf, old.ID, server, addr, level); err != nil {
-		in, why = 0, err // however long the old one is silent
+	if err := c.checkCanReplace(conf, old.ID, server, addr, level); err != nil {
+		in, why = 0, err // Waiting longer does not help with this error.
 	}
-	c.claims.note(old.ID, server, addr, in, why)
+	c.requests.recordFreshDisk(old.ID, server, addr, in, why)
 	if why != nil {
 		return 0, why
 	}
-	err = c.change(ctx, "replacing the lost disk of "+id, func(conf raft.Configuration) (offer, error) {
+	err = c.changeConfig(ctx, "replacing the lost disk of "+id, func(conf raft.Configuration) (configChange, error) {
 		if _, ok := FindServer(conf, old.ID); !ok {
 			return nil, nil
 		}
-		if _, why := c.judge(conf, old.ID, false); why != nil {
+		if _, why := c.checkClaim(conf, old.ID, false); why != nil {
 			return nil, why
 		}
-		if err := c.canReplace(conf, old.ID, server, addr, level); err != nil {
-			return nil, err // and so the old one stays
+		if err := c.checkCanReplace(conf, old.ID, server, addr, level); err != nil {
+			return nil, err // The old member stays.
 		}
 		return removalOf(old.ID), nil
 	})
 	if err == nil {
-		c.claims.settled(old.ID)
+		c.requests.forgetReplacement(old.ID)
 	}
 	return level, err
 }
 
-// freeAddress removes the member without a disk that had addr, at which the fresh node server has
+// freeAddress removes the diskless member that is recorded at addr, where the fresh node server has
 // just answered. The process of that member has ended, or it would still listen there.
-func (c *changer) freeAddress(ctx context.Context, server raft.ServerID, addr raft.ServerAddress, level uint32) error {
+func (c *memberChanger) freeAddress(
+	ctx context.Context, server raft.ServerID, addr raft.ServerAddress, level uint32,
+) error {
 	n := c.term.node
-	old, ok := findAddr(n.configuration(), addr)
+	old, ok := findByAddr(n.latestConfiguration(), addr)
 	if !ok || !n.Diskless || old.ID == server || c.roster.get(old.ID).hasDisk {
-		return nil // canJoin refuses the node if the address is taken
+		return nil // checkCanJoin refuses the node if the address is taken.
 	}
-	c.claims.want(old.ID)
-	defer c.claims.settled(old.ID)
+	c.requests.requestReplacement(old.ID)
+	defer c.requests.forgetReplacement(old.ID)
 	what := "removing " + transport.NodeID(old.ID) + ", whose address has passed to " + transport.NodeID(server)
-	return c.change(ctx, what, func(conf raft.Configuration) (offer, error) {
-		if now, _ := findAddr(conf, addr); now.ID != old.ID {
+	return c.changeConfig(ctx, what, func(conf raft.Configuration) (configChange, error) {
+		if now, _ := findByAddr(conf, addr); now.ID != old.ID {
 			return nil, nil
 		}
-		if _, why := c.judge(conf, old.ID, false); why != nil {
+		if _, why := c.checkClaim(conf, old.ID, false); why != nil {
 			return nil, fmt.Errorf("%s is the address of member %s: %w", addr, transport.NodeID(old.ID), why)
 		}
-		return removalOf(old.ID), c.canReplace(conf, old.ID, server, string(addr), level)
+		return removalOf(old.ID), c.checkCanReplace(conf, old.ID, server, string(addr), level)
 	})
 }
 
-// canReplace judges whether a fresh disk could be taken in if the member old were none any more.
-func (c *changer) canReplace(conf raft.Configuration, old, server raft.ServerID, addr string, level uint32) error {
+// checkCanReplace returns the reason why a fresh disk could not be added after the removal of the
+// member old, or nil.
+func (c *memberChanger) checkCanReplace(
+	conf raft.Configuration, old, server raft.ServerID, addr string, level uint32,
+) error {
 	left := conf.Clone()
 	left.Servers = slices.DeleteFunc(left.Servers, func(s raft.Server) bool { return s.ID == old })
-	return c.canJoin(left, server, raft.ServerAddress(addr), level)
+	return c.checkCanJoin(left, server, raft.ServerAddress(addr), level)
 }
 
-// replace brings a fresh disk into the place of q.Server, for somebody who asks again until it is there. It removes nobody before
-// a fresh disk asks, and never the one that has taken the place.
-func (c *changer) replace(ctx context.Context, q *wire.MemberCall) (state uint8, step string, err error) {
+// serveReplace serves an operator's call to replace the member q.Server by a fresh disk. The caller
+// repeats the call until the replacement is complete. serveReplace removes no member before a fresh
+// disk asks, and never removes the replacement.
+func (c *memberChanger) serveReplace(ctx context.Context, q *wire.MemberCall) (state uint8, step string, err error) {
 	n := c.term.node
 	old := raft.ServerID(q.Server)
 	if transport.NodeID(old) != q.ID {
 		return 0, "", fmt.Errorf("%w: %s is no disk of %s", wire.ErrMessage, old, q.ID)
 	}
-	came := time.Now()
+	began := time.Now()
 	for {
-		conf := n.configuration()
-		m, known := findNode(conf, q.ID)
+		conf := n.latestConfiguration()
+		m, known := findByNodeID(conf, q.ID)
 		switch {
 		case known && m.ID != old && (!q.Vote || m.Suffrage == raft.Voter):
-			return stateOf(m), "", nil
+			return memberStateOf(m), "", nil
 		case known && m.ID != old:
-			state, err := c.promote(ctx, m)
+			state, err := c.promoteNonvoter(ctx, m)
 			if err != nil || state == wire.MemberVoter {
 				return state, "", err
 			}
 			return wire.MemberUnsettled, q.ID + " is taken in and learns", nil
 		case known:
-			c.claims.want(old)
-			_, why := c.judge(conf, old, false)
-			step = "no fresh " + q.ID + " asks yet; if the disk is lost start it with an empty directory, else as it was: then it need not be replaced"
+			c.requests.requestReplacement(old)
+			_, why := c.checkClaim(conf, old, false)
+			step = "no fresh " + q.ID + " asks yet; if the disk is lost start it with an empty directory, " +
+				"else as it was: then it need not be replaced"
 			busy := Busy{}
-			_, silent := c.contact(old)
+			_, silent := c.lastContact(old)
 			switch {
 			case why == nil:
-			case errors.As(why, &busy), errors.Is(why, fault.ErrConflict) && old != n.Server && silent >= time.Since(came):
-				step = "waiting whether the old " + q.ID + " answers" // it may have been killed a moment ago
+			case errors.As(why, &busy),
+				errors.Is(why, fault.ErrConflict) && old != n.Server && silent >= time.Since(began):
+				step = "waiting whether the old " + q.ID + " answers" // It may have been killed a moment ago.
 			default:
 				return 0, "", why
 			}
-			if f, ok := c.claims.of(old); ok && why == nil {
-				if _, err := c.add(ctx, &wire.MemberCall{ID: q.ID, Server: string(f.server), Addr: f.addr}); err != nil {
+			if f, ok := c.requests.freshDiskFor(old); ok && why == nil {
+				add := &wire.MemberCall{ID: q.ID, Server: string(f.server), Addr: f.addr}
+				if _, err := c.addMember(ctx, add); err != nil {
 					return 0, "", err
 				}
 				return wire.MemberUnsettled, "the old " + q.ID + " is removed, and the fresh one taken in", nil
@@ -295,8 +323,9 @@ func (c *changer) replace(ctx context.Context, q *wire.MemberCall) (state uint8,
 		default:
 			step = "the old " + q.ID + " is removed; the fresh one is taken in when it asks again"
 		}
-		// The caller was told q.Name last. Who answers has done so by the second heartbeat.
-		if passed := time.Since(came); step != q.Name && passed > 2*n.HeartbeatTimeout || passed > n.CallTimeout/2 {
+		// q.Name is the step that the caller was told last. Report a new step after two heartbeats,
+		// because every live member has answered by then.
+		if passed := time.Since(began); step != q.Name && passed > 2*n.HeartbeatTimeout || passed > n.CallTimeout/2 {
 			return wire.MemberUnsettled, step, nil
 		}
 		if err := n.Pause(ctx, pace.Retry); err != nil {
@@ -305,17 +334,18 @@ func (c *changer) replace(ctx context.Context, q *wire.MemberCall) (state uint8,
 	}
 }
 
-// without gives what was seen, but for members whose place a fresh disk of their own ID will get: that has precedence over others.
-// One that waits for something else than time may wait for ever, and keeps nobody from the place.
-func (c *claims) without(seen map[raft.ServerID]Liveness) map[raft.ServerID]Liveness {
+// exemptReplaceable returns seen with the silence reset for each member that a fresh disk with the
+// same ID will replace. That replacement has precedence over a repair by other nodes. A fresh disk
+// that waits for something other than time may wait forever, so it does not block the repair.
+func (c *pendingRequests) exemptReplaceable(seen map[raft.ServerID]Liveness) map[raft.ServerID]Liveness {
 	c.Lock()
 	defer c.Unlock()
-	if len(c.fresh) == 0 {
+	if len(c.freshDisks) == 0 {
 		return seen
 	}
 	seen = maps.Clone(seen)
-	for old, f := range c.fresh {
-		if time.Since(f.at) < freshFor && (f.why == nil || f.in > 0) {
+	for old, f := range c.freshDisks {
+		if time.Since(f.lastAsked) < requestLifetime && (f.waitReason == nil || f.grantedIn > 0) {
 			seen[old] = Liveness{Answers: seen[old].Answers}
 		}
 	}

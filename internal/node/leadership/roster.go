@@ -9,9 +9,10 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// roster is what the leader of a cell without disks has learned about the other members in its term.
+// roster is what the leader of a cell without disks has learned about the other members in its
+// term.
 type roster struct {
-	due uint64 // the commit index at the last update; only the repairer uses it
+	lastCommitIndex uint64 // the commit index at the last update; only the repairer uses it
 
 	mu struct {
 		sync.Mutex
@@ -21,15 +22,15 @@ type roster struct {
 
 // rosterEntry is what a roster knows of one member.
 type rosterEntry struct {
-	asking    bool      // a question to the member is under way
-	answered  bool      // it has told hasDisk and trialEnds
-	hasDisk   bool      // or it has no Expect
-	trialEnds time.Time // not later than its answer, if it had no trial
-	wantsVote bool
-	steady    int // for so many updates in a row it had what was committed at the update before
+	asking        bool      // a question to the member is under way
+	answered      bool      // the member has reported hasDisk and trialEnds
+	hasDisk       bool      // the member has a disk, or runs without Expect
+	trialEnds     time.Time // the time of the member's answer, if it had no trial left
+	wantsVote     bool
+	caughtUpCount int // updates in a row at which the member had kept up with the log
 }
 
-func (m rosterEntry) tried() bool { return m.answered && !time.Now().Before(m.trialEnds) }
+func (m rosterEntry) hasPassedTrial() bool { return m.answered && !time.Now().Before(m.trialEnds) }
 
 func (r *roster) get(id raft.ServerID) rosterEntry {
 	r.mu.Lock()
@@ -58,12 +59,12 @@ func (r *roster) keepOnly(servers []raft.Server) {
 	r.mu.members = members
 }
 
-// updateRoster notes which members keep up, and asks new ones about themselves. It asks a nonvoter
-// again while its trial lasts, because the nonvoter may end the trial early.
-func (c *changer) updateRoster() {
+// updateRoster records which members keep up with the log, and asks new members about themselves.
+// It asks a nonvoter again while its trial lasts, because the nonvoter may end the trial early.
+func (c *memberChanger) updateRoster() {
 	n, r := c.term.node, &c.roster
-	servers, due := n.nodes(), r.due
-	r.due = n.Raft.CommitIndex()
+	servers, due := n.serversWithoutWitness(), r.lastCommitIndex
+	r.lastCommitIndex = n.Raft.CommitIndex()
 	r.keepOnly(servers)
 	for _, s := range servers {
 		index, silent, ok := n.Peers.Matched(s.ID)
@@ -71,11 +72,11 @@ func (c *changer) updateRoster() {
 		ask := false
 		r.update(s.ID, func(m *rosterEntry) {
 			m.wantsVote = m.wantsVote || voter
-			m.steady++
+			m.caughtUpCount++
 			if !answers || index < due {
-				m.steady = 0
+				m.caughtUpCount = 0
 			}
-			ask = answers && !m.asking && (!m.answered || !voter && !m.tried())
+			ask = answers && !m.asking && (!m.answered || !voter && !m.hasPassedTrial())
 			m.asking = m.asking || ask
 		})
 		if ask {
@@ -85,8 +86,8 @@ func (c *changer) updateRoster() {
 }
 
 // askMember asks a member about itself, and writes the answer into the roster.
-func (c *changer) askMember(s raft.Server) {
-	a, _, err := c.visit(c.term.ctx, transport.NodeID(s.ID), string(s.Address))
+func (c *memberChanger) askMember(s raft.Server) {
+	a, _, err := c.probeNode(c.term.ctx, transport.NodeID(s.ID), string(s.Address))
 	c.roster.update(s.ID, func(m *rosterEntry) {
 		m.asking = false
 		if err != nil || a.Server != s.ID {

@@ -14,7 +14,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// Term is one term of a node as cell leader. All methods but Begin and End are safe for concurrent use.
+// Term is one term of a node as cell leader. All methods but Begin and End are safe for concurrent
+// use.
 type Term struct {
 	node   *Node
 	number uint64
@@ -22,41 +23,43 @@ type Term struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	confirmer *confirmer
-	leases    *leases
-	changer   *changer
-	caches    *caches
-	seat      witnessSeat
+	confirmer    *confirmer
+	leases       *leaseTracker
+	changer      *memberChanger
+	caches       *cacheTracker
+	witnessState witnessVoteState
 
-	leased  atomic.Int64  // Clock.Boot: until then nobody else can have been elected
-	retired atomic.Bool   // this node is about to hand over, and grants no leases
-	renew   chan struct{} // cap 1: the lease is used and will end soon
+	readLeaseUntil      atomic.Int64  // by Clock.Boot; until then no other leader can be elected
+	readLeasesSuspended atomic.Bool   // this node is about to hand over, and uses no read leases
+	renewReadLease      chan struct{} // cap 1: the read lease is in use and will end soon
 }
 
-// New makes what a term needs. Begin begins it.
+// New returns a Term that has not begun. Begin starts it.
 func New(n *Node, number uint64) *Term {
-	t := &Term{node: n, number: number, renew: make(chan struct{}, 1)}
+	t := &Term{node: n, number: number, renewReadLease: make(chan struct{}, 1)}
 	t.ctx, t.cancel = context.WithCancel(n.Life())
 	t.confirmer = newConfirmer(t)
-	t.leases = newLeases(t)
-	t.changer = &changer{term: t, began: time.Now()}
-	t.caches = newCaches(t)
+	t.leases = newLeaseTracker(t)
+	t.changer = &memberChanger{term: t, termBegan: time.Now()}
+	t.caches = newCacheTracker(t)
 	return t
 }
 
-// Number is raft's.
+// Number returns raft's number of the term.
 func (t *Term) Number() uint64 { return t.number }
 
-// Stands reports whether this node leads in the term, as far as it knows itself.
+// Stands reports whether this node still leads in the term, as far as it knows without asking
+// others.
 func (t *Term) Stands() bool {
 	r := t.node.Raft
 	return t.ctx.Err() == nil && r.State() == raft.Leader && r.CurrentTerm() == t.number
 }
 
-// Begin has the term's barrier applied, begins the leader's duties and then tells begun, unless the term ends before that.
+// Begin starts the term in the background. When the barrier is applied and the leader's goroutines
+// run, it sends t on begun, unless the term ends first.
 func (t *Term) Begin(begun chan<- *Term) {
 	t.wg.Go(func() {
-		if t.open() {
+		if t.startDuties() {
 			select {
 			case begun <- t:
 			case <-t.ctx.Done():
@@ -65,16 +68,18 @@ func (t *Term) Begin(begun chan<- *Term) {
 	})
 }
 
-// open reports whether the term has begun.
+// startDuties commits the term's barrier and starts the leader's goroutines. It returns false if
+// the term ends first.
 //
-// The barrier is a command rather than raft's own because only commands and configurations reach the state machine's node:
-// after it, every index up to the commit index does.
-func (t *Term) open() bool {
+// The barrier is a command, not raft's own barrier, because only commands and configurations reach
+// the state machine. After the barrier, every index up to the commit index reaches it.
+func (t *Term) startDuties() bool {
 	n := t.node
 	if n.Witness != nil {
-		t.wg.Go(t.runWitness)
+		t.wg.Go(t.maintainRegister)
 	}
-	// Whoever is the only voter is elected by its own vote, which waits for nothing. Others may still read under its last term.
+	// A sole voter is elected by its own vote, which waits for no read lease. But other members may
+	// still read under a lease of its previous term.
 	if n.ReadLease.Wait(t.ctx) != nil {
 		return false
 	}
@@ -91,51 +96,68 @@ func (t *Term) open() bool {
 	if !t.Stands() {
 		return false
 	}
-	t.changer.since = time.Now()
-	t.raiseFirst()
+	t.changer.barrierAppliedAt = time.Now()
+	t.raiseLevelOfNewCell()
 	t.leases.start()
 	t.caches.start()
-	for _, duty := range []func(){t.confirmer.run, t.keepLease, t.leases.tick, t.leases.run, t.caches.run, t.raise, t.audit, t.repair, t.avoidFullDisk, t.clearLeftovers, t.passTime, t.keepWitness} {
+	duties := []func(){
+		t.confirmer.runRounds,
+		t.runReadLeaseRenewal,
+		t.leases.runClock,
+		t.leases.runExpiry,
+		t.caches.runExpiry,
+		t.runLevelRaiser,
+		t.runAudits,
+		t.runRepairs,
+		t.handOverOnFullDisk,
+		t.clearLeftovers,
+		t.runCellClock,
+		t.maintainWitnessVote,
+	}
+	for _, duty := range duties {
 		t.wg.Go(duty)
 	}
 	return true
 }
 
-// End ends the term and waits for its goroutines. What was granted in it is over, or runs out by itself.
+// End ends the term and waits for its goroutines. Leases that the term granted are over, or expire
+// by themselves.
 func (t *Term) End() {
 	t.cancel()
 	t.wg.Wait()
 }
 
-// Happened is told what the state machine did, once that is readable.
+// Happened is called with the events of the state machine, once the new state is readable.
 func (t *Term) Happened(root *state.State, events []state.Event) {
-	t.leases.happened(root, events)
-	t.caches.happened(events)
+	t.leases.handleEvents(root, events)
+	t.caches.handleEvents(events)
 }
 
-// ReadIndex gives an index that covers everything acknowledged before the call. The barrier is applied, so the commit index
-// is known to cover what former leaders acknowledged.
+// ReadIndex returns an index that covers every write acknowledged before the call. The barrier is
+// applied, so the commit index also covers the writes that former leaders acknowledged.
 func (t *Term) ReadIndex(ctx context.Context) (uint64, error) {
 	index := t.node.Raft.CommitIndex()
-	if err := t.confirmer.confirm(ctx); err != nil {
+	if err := t.confirmer.confirmLeadership(ctx); err != nil {
 		return 0, err
 	}
 	return index, nil
 }
 
-// KeepAlive answers one node's KeepAlive for all its sessions, and begins to count the holdings that it acknowledges.
+// KeepAlive answers one node's KeepAlive for all its sessions, and starts the MaxHold timers of the
+// grants that it acknowledges.
 func (t *Term) KeepAlive(ctx context.Context, k *wire.KeepAlive) ([]byte, error) {
-	return t.leases.keepAlive(ctx, k)
+	return t.leases.serveKeepAlive(ctx, k)
 }
 
-// Serve does what a call about members asks for. Its errors follow the rule of three outcomes, transport.ErrNotLeader among
-// those that mean "certainly not".
+// Serve carries out a membership call. Its errors follow the rule of three outcomes, and
+// transport.ErrNotLeader means "certainly not done".
 func (t *Term) Serve(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
-	return t.changer.serve(ctx, q)
+	return t.changer.serveCall(ctx, q)
 }
 
-// Contact gives what a member is known to have in its log, and for how long it has been silent: if it has never answered,
-// since the term began or it was taken in.
+// Contact returns the last log index that a member is known to have, and how long the member has
+// been silent. If it has never answered, the silence counts from the start of the term, or from
+// when the member was added.
 func (t *Term) Contact(server raft.ServerID) (index uint64, silent time.Duration) {
-	return t.changer.contact(server)
+	return t.changer.lastContact(server)
 }

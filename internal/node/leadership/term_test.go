@@ -52,7 +52,8 @@ func FuzzParseFoundAnswer(f *testing.F) {
 	})
 }
 
-// A term may take long to open, as while the others get snapshots. Who is silent meanwhile has been so since it began.
+// A term may take long to open, as while the others get snapshots. Who is silent meanwhile has been
+// so since it began.
 func TestSilenceBeforeTermOpens(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
 		term := New(lead.Node, lead.Raft.CurrentTerm())

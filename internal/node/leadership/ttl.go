@@ -9,73 +9,83 @@ import (
 )
 
 const (
-	timeTick  = 250 * time.Millisecond // between two looks at the files with a TTL
-	countMost = time.Second            // a file is there for so long before its time is counted, at most
-	passMost  = time.Minute            // what a change of the cell leader takes from the cell's time, at most
+	ttlCheckInterval      = 250 * time.Millisecond // the time between two checks of the files with a TTL
+	maxTTLStartDelay      = time.Second            // the longest time before the TTL of a new file starts to count
+	maxTimeReportInterval = time.Minute            // also the most cell time that a change of leader can lose
 )
 
-// cellTime is the cell leader's side of files with a TTL: it tells the state how much time has passed, and which files are over. The
-// argument stands in internal/state. It belongs to the goroutine of passTime.
-type cellTime struct {
-	base  uint64        // the cell's time when the term began, in milliseconds
-	since time.Duration // Clock.Mono at that moment
+// cellClock is the cell leader's side of files with a TTL. It tells the state how much time has
+// passed, and which files have expired. internal/state has the argument. Only the goroutine of
+// runCellClock uses a cellClock.
+type cellClock struct {
+	baseMillis uint64        // the cell's time when the term began, in milliseconds
+	termBegan  time.Duration // when the term began, by Clock.Mono
 
-	told     time.Duration // Clock.Mono when the time was read that the state was told last
-	patience time.Duration // how long it need not be told again
+	lastReport     time.Duration // when the newest PassTime command was made, by Clock.Mono
+	reportInterval time.Duration // the longest wait before the next PassTime command
 }
 
-// newCellTime begins to count at now, with a state that has everything of former terms.
-func newCellTime(root *state.State, now time.Duration) *cellTime {
-	return &cellTime{base: root.Time(), since: now, told: now, patience: countMost}
+// newCellClock starts to count at now. root must include all entries of former terms.
+func newCellClock(root *state.State, now time.Duration) *cellClock {
+	return &cellClock{baseMillis: root.Time(), termBegan: now, lastReport: now, reportInterval: maxTTLStartDelay}
 }
 
-// next gives the command that is due at now, or nil. root was read before now.
-func (c *cellTime) next(root *state.State, now time.Duration) *command.Command {
+// nextCommand returns the PassTime command that is due at now, or nil. root must have been read
+// before now.
+func (c *cellClock) nextCommand(root *state.State, now time.Duration) *command.Command {
 	if root.Timed() == 0 {
-		return nil // a cell without such files needs no time
+		return nil // A cell without TTL files needs no clock.
 	}
-	passed := &command.Command{Kind: command.KindPassTime, Time: c.base + uint64((now - c.since).Milliseconds()), Revision: root.Revision()}
+	passed := &command.Command{
+		Kind:     command.KindPassTime,
+		Time:     c.baseMillis + uint64((now - c.termBegan).Milliseconds()),
+		Revision: root.Revision(),
+	}
 	passed.Paths = root.Over(passed.Time)
-	quiet := now - c.told
+	quiet := now - c.lastReport
 	switch {
-	case len(passed.Paths) > 0, root.Uncounted() > 0 && quiet >= countMost:
-	case quiet >= c.patience:
-		// More often at first: else time would stand still in a cell whose leader changes every few seconds.
-		c.patience = min(2*c.patience, passMost)
+	case len(passed.Paths) > 0, root.Uncounted() > 0 && quiet >= maxTTLStartDelay:
+	case quiet >= c.reportInterval:
+		// Report more often at the start of a term. Otherwise time would stand still in a cell
+		// whose leader changes every few seconds.
+		c.reportInterval = min(2*c.reportInterval, maxTimeReportInterval)
 	default:
 		return nil
 	}
-	c.told = now
+	c.lastReport = now
 	return passed
 }
 
-// rest gives the command once more for what it was not enough for, or nil.
-func rest(root *state.State, passed *command.Command) *command.Command {
-	made := root.Uncounted()
-	if passed.Paths = root.Over(passed.Time); len(passed.Paths) == 0 && (made == 0 || made > passed.Revision) {
+// followUpCommand returns the PassTime command again, for the files that its last run left over. It
+// returns nil if none are left.
+func followUpCommand(root *state.State, passed *command.Command) *command.Command {
+	oldestUncounted := root.Uncounted()
+	passed.Paths = root.Over(passed.Time)
+	if len(passed.Paths) == 0 && (oldestUncounted == 0 || oldestUncounted > passed.Revision) {
 		return nil
 	}
 	return passed
 }
 
-// passTime tells the state how much time has passed, until the term ends.
-func (t *Term) passTime() {
+// runCellClock tells the state how much time has passed, until the term ends.
+func (t *Term) runCellClock() {
 	n := t.node
-	c := newCellTime(n.Root(), n.Clock.Mono())
-	pause := time.NewTicker(pace.Together(timeTick))
+	c := newCellClock(n.Root(), n.Clock.Mono())
+	pause := time.NewTicker(pace.Together(ttlCheckInterval))
 	defer pause.Stop()
 	for {
-		root := n.Root() // before the clock: what it has was there by then
-		passed := c.next(root, n.Clock.Mono())
+		root := n.Root() // Read the root before the clock, so that all its files existed at that time.
+		passed := c.nextCommand(root, n.Clock.Mono())
 		for passed != nil {
-			if passed.Term = t.number; !n.Log.Decide(t.ctx, passed) {
-				break // it may be executed yet, which does no harm
+			passed.Term = t.number
+			if !n.Log.Decide(t.ctx, passed) {
+				break // The command may still be applied, which does no harm.
 			}
-			passed = rest(n.Root(), passed)
+			passed = followUpCommand(n.Root(), passed)
 		}
 		select {
 		case <-pause.C:
-			pause.Reset(pace.Together(timeTick))
+			pause.Reset(pace.Together(ttlCheckInterval))
 		case <-t.ctx.Done():
 			return
 		}

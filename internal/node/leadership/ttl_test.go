@@ -10,9 +10,10 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// Goal: no file ends before its TTL has passed in real time, and each ends at last, whatever leaders do. Method: a log, and leaders
-// one after the other whose clocks go up to 1 % wrong and who read them long before their commands are executed. Some of these get
-// lost with the term, some come twice. Files are made, deleted and made again at the same few paths meanwhile.
+// Goal: no file ends before its TTL has passed in real time, and each ends at last, whatever
+// leaders do. Method: a log, and leaders one after the other whose clocks go up to 1 % wrong and
+// who read them long before their commands are executed. Some of these get lost with the term, some
+// come twice. Files are made, deleted and made again at the same few paths meanwhile.
 func TestNoFileEndsEarly(t *testing.T) {
 	ended, late := 0, time.Duration(0)
 	for seed := range uint64(30) {
@@ -46,7 +47,7 @@ func TestNoFileEndsEarly(t *testing.T) {
 			return root
 		}
 		root := apply(&command.Command{Kind: command.KindRaiseLevel, Term: term, Level: 4})
-		var leader *cellTime
+		var leader *cellClock
 		var mono func() time.Duration
 		var under *command.Command // on its way into the log
 		var late *command.Command  // of the last leader
@@ -54,7 +55,7 @@ func TestNoFileEndsEarly(t *testing.T) {
 		elect := func() {
 			rate, start := 0.99+0.02*random.Float64(), real
 			mono = func() time.Duration { return time.Hour + time.Duration(float64(real-start)*rate) }
-			leader, under = newCellTime(root, mono()), nil
+			leader, under = newCellClock(root, mono()), nil
 		}
 		elect()
 		for range 600 {
@@ -90,10 +91,10 @@ func TestNoFileEndsEarly(t *testing.T) {
 				if root = apply(under); random.IntN(2) == 0 {
 					under = nil
 				} else {
-					under = rest(root, under)
+					under = followUpCommand(root, under)
 				}
 			default:
-				if under = leader.next(root, mono()); under != nil {
+				if under = leader.nextCommand(root, mono()); under != nil {
 					under.Term = term
 					c := *under
 					sent = append(sent, &c)
@@ -101,8 +102,8 @@ func TestNoFileEndsEarly(t *testing.T) {
 			}
 		}
 		// The last leader stays.
-		for end := real + 10*time.Minute; real < end; real += timeTick {
-			if c := leader.next(root, mono()); c != nil {
+		for end := real + 10*time.Minute; real < end; real += ttlCheckInterval {
+			if c := leader.nextCommand(root, mono()); c != nil {
 				c.Term = term
 				root = apply(c)
 			}
@@ -117,8 +118,8 @@ func TestNoFileEndsEarly(t *testing.T) {
 	t.Logf("%d files ended, the last one %v late", ended, late)
 }
 
-// A cell without files with a TTL writes nothing for them, one with a lasting one at last a command a minute. Thousands that end
-// together go at once, in several steps.
+// A cell without files with a TTL writes nothing for them, one with a lasting one at last a command
+// a minute. Thousands that end together go at once, in several steps.
 func TestPassTime(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		must := func(c *command.Command) {
@@ -146,7 +147,7 @@ func TestPassTime(t *testing.T) {
 		for i := range files {
 			must(&command.Command{Kind: command.KindCreateFor, Path: fmt.Sprint("/f/", i), TTL: command.TTLMin})
 		}
-		time.Sleep(command.TTLMin*time.Millisecond + countMost + 3*timeTick)
+		time.Sleep(command.TTLMin*time.Millisecond + maxTTLStartDelay + 3*ttlCheckInterval)
 		if root := n.root.Load(); root.Timed() != 1 {
 			t.Errorf("%d files are left", root.Timed())
 		}

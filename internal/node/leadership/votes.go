@@ -19,26 +19,26 @@ import (
 // In a cell without disks the leader decides which members vote. argument.go has the rules and
 // their reasons, under "Votes without disks".
 
-// demoteHeartbeats is for how many heartbeat time-outs a voter must be silent to lose its vote.
+// demoteHeartbeats is how long a voter must be silent to lose its vote, in heartbeat timeouts.
 const demoteHeartbeats = 10
 
 // memberView is what nextVote knows of one member.
 type memberView struct {
 	Liveness
-	id        raft.ServerID
-	voter     bool
-	tried     bool // its process has passed the trial
-	candidate bool // a nonvoter that wants a vote and keeps up
+	id          raft.ServerID
+	voter       bool
+	passedTrial bool
+	candidate   bool // the member is a nonvoter that wants a vote and keeps up with the log
 }
 
 // voteChange gives a member a vote, or takes its vote. The zero value changes nothing.
 type voteChange struct {
-	server raft.ServerID
-	vote   bool
+	server  raft.ServerID
+	promote bool
 }
 
 func (v voteChange) String() string {
-	if v.vote {
+	if v.promote {
 		return "the vote of " + transport.NodeID(v.server)
 	}
 	return "taking the vote of " + transport.NodeID(v.server) + ", which is silent"
@@ -47,12 +47,12 @@ func (v voteChange) String() string {
 // nextVote decides on the next change of votes. expect is Options.Expect, and silence is how long a
 // voter must be silent to lose its vote.
 func nextVote(members []memberView, expect int, silence time.Duration) voteChange {
-	var voters, nodes, answering, tried int // nodes are the voters without the witness
+	var voters, nodes, answering, tried int // nodes counts the voters without the witness
 	var silent, candidate memberView
 	for _, m := range members {
 		switch {
 		case !m.voter:
-			if m.candidate && (candidate.id == "" || m.tried && !candidate.tried) {
+			if m.candidate && (candidate.id == "" || m.passedTrial && !candidate.passedTrial) {
 				candidate = m
 			}
 			continue
@@ -61,7 +61,7 @@ func nextVote(members []memberView, expect int, silence time.Duration) voteChang
 			continue
 		case m.Answers:
 			answering++
-			if m.tried {
+			if m.passedTrial {
 				tried++
 			}
 		case m.Lasts >= silence && m.Lasts > silent.Lasts:
@@ -70,88 +70,98 @@ func nextVote(members []memberView, expect int, silence time.Duration) voteChang
 		voters++
 		nodes++
 	}
-	// mayVote reports whether the candidate may join so many voters that are untried or silent.
+	// mayVote reports whether the candidate may get a vote beside this many voters that are on
+	// trial or silent.
 	mayVote := func(doubtful int) bool {
-		return candidate.id != "" && (candidate.tried || answering < expect || 2*(doubtful+1) < max(tried, expect))
+		return candidate.id != "" && (candidate.passedTrial || answering < expect || 2*(doubtful+1) < max(tried, expect))
 	}
 	even, room := voters%2 == 0, voters < rule.VotersMax
 	switch {
 	case room && mayVote(nodes-tried) && (answering == nodes || silent.id != "" && even):
-		return voteChange{server: candidate.id, vote: true}
+		return voteChange{server: candidate.id, promote: true}
 	case silent.id != "" && (even || mayVote(nodes-tried-1)):
 		return voteChange{server: silent.id}
 	}
 	return voteChange{}
 }
 
-// nextVote is the next change of votes by what was seen last.
+// nextVote returns the next change of votes, based on the last recorded liveness.
 func (w *repairer) nextVote(conf raft.Configuration) voteChange {
 	n, c := w.term.node, w.term.changer
 	members := make([]memberView, len(conf.Servers))
 	for i, s := range conf.Servers {
 		known := c.roster.get(s.ID)
-		m := memberView{Liveness: w.seen[s.ID], id: s.ID, voter: s.Suffrage == raft.Voter, tried: known.tried()}
-		if s.ID == n.Server {
-			m.tried = n.Trial() == 0
+		m := memberView{
+			Liveness:    w.liveness[s.ID],
+			id:          s.ID,
+			voter:       s.Suffrage == raft.Voter,
+			passedTrial: known.hasPassedTrial(),
 		}
-		m.candidate = known.answered && known.wantsVote && known.steady >= steadyHeartbeats/2 && !n.Leaves(s.ID)
+		if s.ID == n.Server {
+			m.passedTrial = n.Trial() == 0
+		}
+		m.candidate = known.answered && known.wantsVote &&
+			known.caughtUpCount >= catchUpChecks/2 && !n.Leaves(s.ID)
 		members[i] = m
 	}
 	return nextVote(members, n.Expect, demoteHeartbeats*n.HeartbeatTimeout)
 }
 
-// moveVotes makes all changes of votes that are due. Each is decided again when its turn comes.
+// moveVotes makes all changes of votes that are due. Each change is decided again when it gets the
+// slot.
 func (w *repairer) moveVotes() error {
 	c := w.term.changer
 	c.updateRoster()
 	for {
-		v := w.nextVote(w.term.node.configuration())
+		v := w.nextVote(w.term.node.latestConfiguration())
 		if v == (voteChange{}) {
 			return nil
 		}
-		err := c.change(w.term.ctx, v.String(), func(conf raft.Configuration) (offer, error) {
-			if !w.look(0) {
+		err := c.changeConfig(w.term.ctx, v.String(), func(conf raft.Configuration) (configChange, error) {
+			if !w.updateLiveness(0) {
 				return nil, transport.ErrNotLeader
 			}
 			if w.nextVote(conf) != v {
 				return nil, nil
 			}
-			if !v.vote {
+			if !v.promote {
 				return demotionOf(v.server), nil
 			}
 			m, _ := FindServer(conf, v.server)
-			return voteFor(m), nil
+			return promotionOf(m), nil
 		})
-		if err != nil || !w.look(0) {
+		if err != nil || !w.updateLiveness(0) {
 			return err
 		}
 	}
 }
 
-// demotionOf takes a member's vote.
-func demotionOf(server raft.ServerID) offer {
+// demotionOf returns the change that makes a voter a nonvoter.
+func demotionOf(server raft.ServerID) configChange {
 	return func(r *raft.Raft, timeout time.Duration) raft.IndexFuture {
 		return r.DemoteVoter(server, 0, timeout)
 	}
 }
 
 // noteVoteRequest answers a nonvoter that asks for its own vote. moveVotes gives the vote.
-func (c *changer) noteVoteRequest(ctx context.Context, conf raft.Configuration, server raft.ServerID) (uint8, error) {
+func (c *memberChanger) noteVoteRequest(
+	ctx context.Context, conf raft.Configuration, server raft.ServerID,
+) (uint8, error) {
 	c.roster.update(server, func(m *rosterEntry) { m.wantsVote = true })
-	if err := roomToVote(conf); err != nil {
-		return wire.MemberNonvoter, err // so that it asks less and less often
+	if err := checkVoterLimit(conf); err != nil {
+		return wire.MemberNonvoter, err // The error makes the nonvoter ask less and less often.
 	}
-	// While nothing is written, even a member whose disk hangs keeps up.
+	// Write an entry. While nothing is written, even a member with a hanging disk seems to keep up.
 	if c.roster.get(server).hasDisk && !c.term.node.Log.Decide(ctx, &command.Command{Kind: command.KindBarrier}) {
 		return wire.MemberNonvoter, transport.ErrNotLeader
 	}
 	return wire.MemberNonvoter, nil
 }
 
-// prepareToLose changes votes so that the cell outlives a member that is being closed.
-func (c *changer) prepareToLose(ctx context.Context, leaver raft.ServerID) error {
+// prepareForLeaver changes votes so that the cell survives the closing of the member leaver.
+func (c *memberChanger) prepareForLeaver(ctx context.Context, leaver raft.ServerID) error {
 	if leaver == c.term.node.Server {
-		return c.promoteHeir(ctx)
+		return c.promoteSuccessor(ctx)
 	}
 	if err := c.dropUnusableWitness(ctx, leaver); err != nil {
 		return err
@@ -161,12 +171,12 @@ func (c *changer) prepareToLose(ctx context.Context, leaver raft.ServerID) error
 
 // dropUnusableWitness removes the witness before a voter leaves, if this leader has no register.
 // The witness would count as a voter that never answers this leader.
-func (c *changer) dropUnusableWitness(ctx context.Context, leaver raft.ServerID) error {
+func (c *memberChanger) dropUnusableWitness(ctx context.Context, leaver raft.ServerID) error {
 	n := c.term.node
-	if id, _ := witness.In(n.configuration(), n.Server); id == "" || n.Witness != nil {
+	if id, _ := witness.In(n.latestConfiguration(), n.Server); id == "" || n.Witness != nil {
 		return nil
 	}
-	return c.change(ctx, "removing the witness", func(conf raft.Configuration) (offer, error) {
+	return c.changeConfig(ctx, "removing the witness", func(conf raft.Configuration) (configChange, error) {
 		id, others := witness.In(conf, n.Server)
 		if id == "" || !slices.Contains(others, leaver) {
 			return nil, nil
@@ -175,39 +185,42 @@ func (c *changer) dropUnusableWitness(ctx context.Context, leaver raft.ServerID)
 	})
 }
 
-// promoteHeir gives a nonvoter a vote if this leader is being closed and no voter stays. It does so
-// even if the cell has all the voters that it may have, because the heir removes the others.
-func (c *changer) promoteHeir(ctx context.Context) error {
+// promoteSuccessor gives a nonvoter a vote if this leader is closing and all other voters are
+// closing or silent. It does so even beyond the limit on voters, because the successor removes the
+// others.
+func (c *memberChanger) promoteSuccessor(ctx context.Context) error {
 	n := c.term.node
 	voterStays := func() bool {
-		next := c.term.successor(nil)
+		next := c.term.bestSuccessor(nil)
 		return next.ID != "" && !n.Leaves(next.ID)
 	}
 	if voterStays() {
 		return nil
 	}
-	heir := n.FindHeir(ctx)
-	if heir == "" {
+	successor := n.FindHeir(ctx)
+	if successor == "" {
 		return nil
 	}
-	// Offer starts nothing on a node that is being closed.
-	return c.changeBy(ctx, n.TryGo, "the vote of the heir "+transport.NodeID(heir), func(conf raft.Configuration) (offer, error) {
-		m, ok := FindServer(conf, heir)
+	// Use TryGo, because TryGoRaft starts nothing on a node that is closing.
+	what := "the vote of the heir " + transport.NodeID(successor)
+	return c.changeConfigWith(ctx, n.TryGo, what, func(conf raft.Configuration) (configChange, error) {
+		m, ok := FindServer(conf, successor)
 		if !ok || m.Suffrage == raft.Voter || voterStays() {
 			return nil, nil
 		}
-		return voteFor(m), nil
+		return promotionOf(m), nil
 	})
 }
 
-// keepMajorityWithout prepares the removal of a voter that is being closed, and goes whether it is
-// removed or not. It returns when a majority of the other voters has answered since the call. If
-// they do not, silent voters lose their votes until the rest is a majority.
-func (c *changer) keepMajorityWithout(ctx context.Context, leaver raft.ServerID) error {
+// keepMajorityWithout prepares the removal of a closing voter, which will stop whether it is
+// removed or not. It returns when a majority of the other voters has answered since the call. If no
+// majority answers, it demotes silent voters until the rest is a majority.
+func (c *memberChanger) keepMajorityWithout(ctx context.Context, leaver raft.ServerID) error {
 	n := c.term.node
 	began := time.Now()
-	// obstacle gives a silent voter if the others are no majority, and else "".
-	obstacle := func(conf raft.Configuration) raft.ServerID {
+	// voterToDemote returns a silent voter if the answering voters are no majority, and ""
+	// otherwise.
+	voterToDemote := func(conf raft.Configuration) raft.ServerID {
 		if m, ok := FindServer(conf, leaver); !ok || m.Suffrage != raft.Voter {
 			return ""
 		}
@@ -228,7 +241,7 @@ func (c *changer) keepMajorityWithout(ctx context.Context, leaver raft.ServerID)
 		}
 		return slices.Min(silent)
 	}
-	for obstacle(n.configuration()) != "" {
+	for voterToDemote(n.latestConfiguration()) != "" {
 		if time.Since(began) < 2*n.HeartbeatTimeout {
 			if err := n.Pause(ctx, pace.Retry); err != nil {
 				return err
@@ -236,8 +249,8 @@ func (c *changer) keepMajorityWithout(ctx context.Context, leaver raft.ServerID)
 			continue
 		}
 		what := fmt.Sprintf("taking the vote of a silent member, since %s leaves", transport.NodeID(leaver))
-		err := c.change(ctx, what, func(conf raft.Configuration) (offer, error) {
-			if silent := obstacle(conf); silent != "" {
+		err := c.changeConfig(ctx, what, func(conf raft.Configuration) (configChange, error) {
+			if silent := voterToDemote(conf); silent != "" {
 				return demotionOf(silent), nil
 			}
 			return nil, nil

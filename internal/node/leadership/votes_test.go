@@ -18,7 +18,7 @@ const testSilence = 2 * time.Second
 func viewsOf(letters string) []memberView {
 	var members []memberView
 	for i, c := range letters {
-		m := memberView{id: raft.ServerID(fmt.Sprint(i)), voter: c < 'a', tried: c == 'T' || c == 't', candidate: c == 't' || c == 'u'}
+		m := memberView{id: raft.ServerID(fmt.Sprint(i)), voter: c < 'a', passedTrial: c == 'T' || c == 't', candidate: c == 't' || c == 'u'}
 		m.Answers = c != 'Q' && c != 'S'
 		if c == 'S' {
 			m.Lasts = testSilence
@@ -29,7 +29,7 @@ func viewsOf(letters string) []memberView {
 }
 
 func TestNextVote(t *testing.T) {
-	gives := func(id raft.ServerID) voteChange { return voteChange{server: id, vote: true} }
+	gives := func(id raft.ServerID) voteChange { return voteChange{server: id, promote: true} }
 	takes := func(id raft.ServerID) voteChange { return voteChange{server: id} }
 	for _, c := range []struct {
 		name, members string
@@ -82,9 +82,9 @@ func TestVoteChangesDoNoHarm(t *testing.T) {
 				return
 			}
 			m := &members[slices.IndexFunc(members, func(m memberView) bool { return m.id == v.server })]
-			m.voter = v.vote
+			m.voter = v.promote
 			after, voters := margin(members)
-			if after < before || step > len(members) || v.vote && voters > rule.VotersMax || !v.vote && m.Lasts < testSilence {
+			if after < before || step > len(members) || v.promote && voters > rule.VotersMax || !v.promote && m.Lasts < testSilence {
 				t.Fatalf("%s with Expect %d, step %d: %v", letters, expect, step, v)
 			}
 		}

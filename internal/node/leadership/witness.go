@@ -9,39 +9,44 @@ import (
 )
 
 const (
-	registerEvery = 10 * time.Second // between two looks at a register that is not needed
-	flapWithin    = time.Minute      // a node that falls silent again so soon is trusted later each time
-	trustMost     = 16 * time.Second // how long it must have answered then, at most
-	freezeMax     = 2 * time.Second  // the longest that a write waits for a node that catches up
+	registerCheckInterval = 10 * time.Second // how often the register is checked while nothing changes
+	flapWindow            = time.Minute      // a node that fails again this soon must answer for longer next time
+	maxRejoinDelay        = 16 * time.Second // the longest time that a flapping node must answer before it counts
+	maxWitnessFreeze      = 2 * time.Second  // the longest that a write waits for a node that catches up
 )
 
-// runWitness keeps the register up to date for this leader. If the other node falls silent, it writes that this node goes on alone. When
-// the other is back, it writes that both have everything. It begins before the term's barrier is committed, which may need the witness.
+// maintainRegister keeps the witness's register up to date for this leader. If the other node falls
+// silent, it writes that this node continues alone. When the other node has caught up again, it
+// writes that both nodes have all entries. It starts before the term's barrier is committed,
+// because that commit may need the witness.
 //
-// While both are there it sleeps between two heartbeats, and looks now and then whether the register is there.
-func (t *Term) runWitness() {
+// While both nodes run, it mostly sleeps, and checks now and then that the register answers.
+func (t *Term) maintainRegister() {
 	n, v := t.node, t.node.Witness
 	limit := n.HeartbeatTimeout * 3 / 4
-	looked := time.Now()         // when the register was asked last; whoever is alone in a new term has just had its answer
-	var released, back time.Time // when this node stopped being alone, and since when the other answers
-	var trust time.Duration      // for how long it must have answered until both are holders again
-	var partner raft.ServerID    // the other node, to which these times belong
+	// lastCheck is when the register was last asked. A leader that is alone in a new term has just
+	// had an answer from the register.
+	lastCheck := time.Now()
+	var released time.Time        // when this node last stopped being alone
+	var back time.Time            // since when the other node answers
+	var rejoinDelay time.Duration // how long the other node must answer before the register names it
+	var partner raft.ServerID     // the other node, to which these times belong
 	for {
-		id, others := witness.In(n.configuration(), n.Server)
+		id, others := witness.In(n.latestConfiguration(), n.Server)
 		wait := limit
 		switch alone := v.Alone(id, t.number); {
 		case id == "":
 		case len(others) > 1:
-			if !alone && !n.Stalled() && t.lacksOne(others, limit) && !t.claim(id) {
+			if !alone && !n.Stalled() && t.isOneVoterSilent(others, limit) && !t.claimAlone(id) {
 				wait = limit / 10
 			}
 		case len(others) == 0:
 			if !alone && !n.Stalled() {
-				t.claim(id)
+				t.claimAlone(id)
 			}
 		default:
-			if others[0] != partner { // a new node does not wait because the one before it flapped
-				partner, released, back, trust = others[0], time.Time{}, time.Time{}, 0
+			if others[0] != partner { // A new node does not wait because its predecessor flapped.
+				partner, released, back, rejoinDelay = others[0], time.Time{}, time.Time{}, 0
 			}
 			p, silent := n.Peers.Progress(others[0])
 			both := v.Both(id, t.number, witness.Pair(n.Server, others[0]))
@@ -50,38 +55,38 @@ func (t *Term) runWitness() {
 				back = time.Now()
 			case silent >= limit && !back.IsZero():
 				back = time.Time{}
-				if time.Since(released) < flapWithin {
-					trust = min(max(2*trust, time.Second), trustMost)
+				if time.Since(released) < flapWindow {
+					rejoinDelay = min(max(2*rejoinDelay, time.Second), maxRejoinDelay)
 				} else {
-					trust = 0
+					rejoinDelay = 0
 				}
 			}
 			switch {
 			case silent >= limit && n.Stalled():
 			case silent >= limit && !alone:
-				if t.claim(id) {
-					looked = time.Now()
+				if t.claimAlone(id) {
+					lastCheck = time.Now()
 				} else {
 					wait = limit / 10
 				}
 			case silent >= limit:
 				wait = limit / 4
-			case alone && time.Since(back) < trust:
-			case alone && t.awaitOther(id, others[0], limit):
-				t.release(id, others[0])
-				looked, released = time.Now(), time.Now()
-			case !alone && (!both || time.Since(looked) > registerEvery) && v.Shared(id, t.number, p):
-				t.release(id, others[0])
-				looked = time.Now()
+			case alone && time.Since(back) < rejoinDelay:
+			case alone && t.awaitOtherCaughtUp(id, others[0], limit):
+				t.releaseAlone(id, others[0])
+				lastCheck, released = time.Now(), time.Now()
+			case !alone && (!both || time.Since(lastCheck) > registerCheckInterval) && v.Shared(id, t.number, p):
+				t.releaseAlone(id, others[0])
+				lastCheck = time.Now()
 			case alone, !both:
-				wait = limit / 10 // it is catching up
+				wait = limit / 10 // The other node is catching up.
 			default:
 				wait = limit - silent
 			}
 		}
-		if id != "" && v.Alone(id, t.number) && time.Since(looked) > registerEvery {
+		if id != "" && v.Alone(id, t.number) && time.Since(lastCheck) > registerCheckInterval {
 			t.checkAlone(id)
-			looked = time.Now()
+			lastCheck = time.Now()
 		}
 		if n.Pause(t.ctx, max(wait, time.Millisecond)) != nil {
 			return
@@ -89,8 +94,9 @@ func (t *Term) runWitness() {
 	}
 }
 
-// claim has the register say that this leader goes on alone.
-func (t *Term) claim(id raft.ServerID) bool {
+// claimAlone writes into the register that this leader continues without the other node, and
+// reports whether that succeeded.
+func (t *Term) claimAlone(id raft.ServerID) bool {
 	ok, _, err := t.node.Witness.Claim(t.ctx, id, t.node.Server, t.number)
 	if err != nil {
 		t.node.Logger.Debug("alone, and the witness does not answer", "err", err)
@@ -98,9 +104,10 @@ func (t *Term) claim(id raft.ServerID) bool {
 	return ok
 }
 
-// lacksOne reports whether one of several other voters is silent while another one answers. The
-// witness then completes this leader's majority. A leader that hears nobody leaves it to the others.
-func (t *Term) lacksOne(others []raft.ServerID, limit time.Duration) bool {
+// isOneVoterSilent reports whether one of several other voters is silent while another answers. The
+// witness then completes this leader's majority. A leader that hears no voter leaves the witness to
+// the others.
+func (t *Term) isOneVoterSilent(others []raft.ServerID, limit time.Duration) bool {
 	var lost, answers bool
 	for _, other := range others {
 		_, silent := t.node.Peers.Progress(other)
@@ -110,7 +117,7 @@ func (t *Term) lacksOne(others []raft.ServerID, limit time.Duration) bool {
 	return lost && answers
 }
 
-// checkAlone asks the register whether this leader may still go on alone.
+// checkAlone asks the register whether this leader may still continue without the other node.
 func (t *Term) checkAlone(id raft.ServerID) {
 	n := t.node
 	err := n.Witness.Look(t.ctx, id, n.Server, t.number)
@@ -123,16 +130,17 @@ func (t *Term) checkAlone(id raft.ServerID) {
 	}
 }
 
-// awaitOther reports whether the other node has got everything that the witness has acknowledged. If
-// it reports true, the witness is frozen.
+// awaitOtherCaughtUp reports whether the other node has received every entry that the witness has
+// acknowledged. If it returns true, the witness is frozen.
 //
-// Under steady load the other node is always a little behind. So when it is near, the witness is
-// frozen: it acknowledges nothing more, and writes wait for the other node. A node that is far behind
-// delays nobody as long as it gains on the leader. If it takes entries and does not gain, it would
-// never arrive. Then writes are slowed down, as they will be anyway when both nodes are holders.
-func (t *Term) awaitOther(id, other raft.ServerID, limit time.Duration) bool {
+// Under steady load the other node is always a little behind. So when it is close, the witness is
+// frozen: it acknowledges nothing more, and writes wait for the other node. A node that is far
+// behind delays no writes as long as it gains on the leader. If it receives entries but does not
+// gain, it would never catch up. Then writes are slowed down, as they will be anyway when the
+// register names both nodes.
+func (t *Term) awaitOtherCaughtUp(id, other raft.ServerID, limit time.Duration) bool {
 	n, v := t.node, t.node.Witness
-	window := min(4*n.HeartbeatTimeout, freezeMax)
+	window := min(4*n.HeartbeatTimeout, maxWitnessFreeze)
 	due := n.Raft.CommitIndex()
 	before, _ := n.Peers.Progress(other)
 	now, near := t.awaitProgress(other, limit, window, func(p witness.Progress) bool { return p.Holds(due) })
@@ -144,7 +152,8 @@ func (t *Term) awaitOther(id, other raft.ServerID, limit time.Duration) bool {
 	for {
 		before = now
 		var shared bool
-		now, shared = t.awaitProgress(other, limit, window, func(p witness.Progress) bool { return v.Shared(id, t.number, p) })
+		isShared := func(p witness.Progress) bool { return v.Shared(id, t.number, p) }
+		now, shared = t.awaitProgress(other, limit, window, isShared)
 		if shared {
 			return true
 		}
@@ -152,13 +161,15 @@ func (t *Term) awaitOther(id, other raft.ServerID, limit time.Duration) bool {
 			v.Freeze(false)
 			return false
 		}
-		v.Admit(n.Raft.LastIndex()) // the writes that have waited, and no others
+		v.Admit(n.Raft.LastIndex()) // Let through only the writes that have waited.
 	}
 }
 
 // awaitProgress waits until the progress of the other node is enough, and reports whether it is. It
 // gives up after window, or when the node has been silent for limit.
-func (t *Term) awaitProgress(other raft.ServerID, limit, window time.Duration, enough func(witness.Progress) bool) (witness.Progress, bool) {
+func (t *Term) awaitProgress(
+	other raft.ServerID, limit, window time.Duration, enough func(witness.Progress) bool,
+) (witness.Progress, bool) {
 	for end := time.Now().Add(window); ; {
 		p, silent := t.node.Peers.Progress(other)
 		if enough(p) {
@@ -170,11 +181,11 @@ func (t *Term) awaitProgress(other raft.ServerID, limit, window time.Duration, e
 	}
 }
 
-// release has the register say that both have everything.
-func (t *Term) release(id, other raft.ServerID) {
+// releaseAlone writes into the register that both nodes have all entries again.
+func (t *Term) releaseAlone(id, other raft.ServerID) {
 	p, _ := t.node.Peers.Progress(other)
 	if _, err := t.node.Witness.Release(t.ctx, id, t.number, witness.Pair(t.node.Server, other), p); err != nil {
 		t.node.Logger.Debug("the witness does not answer", "err", err)
 	}
-	t.node.Witness.Freeze(false) // if it is alone still, the other one may fall silent again
+	t.node.Witness.Freeze(false) // If the write failed, the other node may fall silent again.
 }

@@ -16,60 +16,68 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// The witness has a vote while the cell has two voting nodes. Raft changes one voter at a time, so a
-// cell passes through three nodes and a witness in both directions:
+// The witness has a vote while the cell has two voting nodes. Raft changes one voter at a time, so
+// a cell passes through three nodes and a witness in both directions:
 //
 //	A B W  ->  A B C W  ->  A B C      a third node gets its vote
 //	A B C  ->  A B C W  ->  A C W      a node is removed
 //
-// Each of these configurations outlives the loss of one node. Two nodes without a witness would not.
+// Each of these configurations outlives the loss of one node. Two nodes without a witness would
+// not.
 
-// lonelyFor is how long a cell of one node keeps its witness.
-const lonelyFor = time.Minute
+// singleNodeWitnessTimeout is how long a cell with only one voting node keeps its witness.
+const singleNodeWitnessTimeout = time.Minute
 
-var errOtherAway = errors.New("a new witness needs both nodes")
+var errOtherNodeSilent = errors.New("a new witness needs both nodes")
 
-// witnessSeat is what a leader knows about the witness's place among the voters.
-type witnessSeat struct {
-	// reserved counts removals of a third node that are under way. The witness stays for them.
-	reserved atomic.Int32
-	// served is the register's view when the other node said that the witness serves it; nil = it did not.
-	served atomic.Pointer[witness.View]
+// witnessVoteState is what a leader knows about the witness's membership as a voter.
+type witnessVoteState struct {
+	// reservations counts the running removals of a third node. The witness keeps its vote during
+	// them.
+	reservations atomic.Int32
+	// confirmedView is the register's view at the time when the other node confirmed that it can
+	// use the witness. It is nil without such a confirmation.
+	confirmedView atomic.Pointer[witness.View]
 }
 
-// WitnessHelps reports whether the witness would let either node go on without the other one.
+// WitnessHelps reports whether the witness would let either node continue without the other.
 func (t *Term) WitnessHelps() bool {
-	view, ok := t.bothHold()
-	served := t.seat.served.Load()
-	// After a time alone the other node may be a new process, so what it said before does not count.
-	return ok && view.Err == nil && served != nil && served.Witness == view.Witness && served.Since.Equal(view.Since)
+	view, ok := t.registerNamesBoth()
+	served := t.witnessState.confirmedView.Load()
+	// After this node was alone, the other node may be a new process, so its earlier confirmation
+	// does not count.
+	return ok && view.Err == nil && served != nil &&
+		served.Witness == view.Witness && served.Since.Equal(view.Since)
 }
 
-// bothHold reports whether the cell has two voting nodes and a witness whose register names both.
-func (t *Term) bothHold() (witness.View, bool) {
+// registerNamesBoth reports whether the cell has two voting nodes and a witness whose register
+// names both.
+func (t *Term) registerNamesBoth() (witness.View, bool) {
 	n, v := t.node, t.node.Witness
-	id, others := witness.In(n.configuration(), n.Server)
+	id, others := witness.In(n.latestConfiguration(), n.Server)
 	if v == nil || id == "" || len(others) != 1 {
 		return witness.View{}, false
 	}
 	return v.View(), v.Both(id, t.number, witness.Pair(n.Server, others[0]))
 }
 
-// WitnessReport returns the flags of a report that only the leader knows.
+// WitnessReport returns those flags of a witness report that only the leader knows.
 func (t *Term) WitnessReport() wire.WitnessReport {
-	if _, both := t.bothHold(); both {
+	if _, both := t.registerNamesBoth(); both {
 		return wire.WitnessBoth
 	}
-	id, _ := witness.In(t.node.configuration(), t.node.Server)
+	id, _ := witness.In(t.node.latestConfiguration(), t.node.Server)
 	if v := t.node.Witness; v != nil && v.Alone(id, t.number) {
 		return wire.WitnessAlone
 	}
 	return 0
 }
 
-// AskWitnessReport asks another node how it stands with the witness. The error is
-// transport.ErrNoHandler if the node's release does not tell.
-func AskWitnessReport(ctx context.Context, peers Peers, to raft.ServerID, timeout time.Duration) (wire.WitnessReport, error) {
+// AskWitnessReport asks another node for the state of its witness. The error is
+// transport.ErrNoHandler if the node's release does not know the call.
+func AskWitnessReport(
+	ctx context.Context, peers Peers, to raft.ServerID, timeout time.Duration,
+) (wire.WitnessReport, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	b, err := peers.Call(ctx, to, wire.KindWitness, nil)
@@ -79,20 +87,21 @@ func AskWitnessReport(ctx context.Context, peers Peers, to raft.ServerID, timeou
 	return wire.ParseWitnessReport(b)
 }
 
-// keepWitness gives the register a vote while the cell has two voting nodes. It takes the vote away
-// when there are more, when the register's value was lost, or when no node has the register any more.
-func (t *Term) keepWitness() {
+// maintainWitnessVote gives the witness a vote while the cell has two voting nodes. It removes the
+// witness when there are more nodes, when the register's value was lost, or when no node has the
+// register any more.
+func (t *Term) maintainWitnessVote() {
 	n := t.node
-	var lonely time.Time
+	var singleSince time.Time
 	for {
-		id, others := witness.In(n.configuration(), n.Server)
+		id, others := witness.In(n.latestConfiguration(), n.Server)
 		if n.Witness == nil && id == "" {
-			return // only the leader adds a witness
+			return // Only the leader adds a witness, and this leader has no register.
 		}
 		if len(others) > 0 {
-			lonely = time.Time{}
-		} else if lonely.IsZero() {
-			lonely = time.Now()
+			singleSince = time.Time{}
+		} else if singleSince.IsZero() {
+			singleSince = time.Now()
 		}
 		var err error
 		switch {
@@ -100,9 +109,9 @@ func (t *Term) keepWitness() {
 		case id == "" && len(others) == 1:
 			err = t.addWitness(t.ctx, "")
 		case id == "":
-		case len(others) == 0 && time.Since(lonely) > lonelyFor,
-			len(others) == 1 && t.reviewWitness(others[0]),
-			len(others) > 1 && !t.awaitsRepair(others):
+		case len(others) == 0 && time.Since(singleSince) > singleNodeWitnessTimeout,
+			len(others) == 1 && t.shouldRemoveWitness(others[0]),
+			len(others) > 1 && !t.isWitnessNeededForRepair(others):
 			err = t.removeWitness(id)
 		}
 		if err != nil {
@@ -118,23 +127,24 @@ func (t *Term) keepWitness() {
 	}
 }
 
-// reviewWitness asks the other node of two how the witness serves it, and notes the answer. It reports
-// whether the witness should go. That needs both nodes.
-func (t *Term) reviewWitness(other raft.ServerID) (useless bool) {
+// shouldRemoveWitness asks the other node of two whether it can use the witness, and records the
+// answer. It reports whether the witness is useless and should be removed. It returns false while
+// the other node is silent, because the removal needs both nodes.
+func (t *Term) shouldRemoveWitness(other raft.ServerID) (useless bool) {
 	n, v := t.node, t.node.Witness
 	if _, silent := n.Peers.Progress(other); silent >= n.HeartbeatTimeout {
-		t.seat.served.Store(nil)
+		t.witnessState.confirmedView.Store(nil)
 		return false
 	}
-	view, both := t.bothHold()
+	view, both := t.registerNamesBoth()
 	report, err := AskWitnessReport(t.ctx, n.Peers, other, n.CallTimeout/2)
-	if errors.Is(err, transport.ErrNoHandler) { // an older release is trusted to have the same settings
+	if errors.Is(err, transport.ErrNoHandler) { // Assume that an older release has the same settings.
 		report, err = wire.WitnessSet|wire.WitnessServes, nil
 	}
 	if both && report.Has(wire.WitnessServes) {
-		t.seat.served.Store(&view)
+		t.witnessState.confirmedView.Store(&view)
 	} else {
-		t.seat.served.Store(nil)
+		t.witnessState.confirmedView.Store(nil)
 	}
 	if v == nil {
 		return err == nil && !report.Has(wire.WitnessSet)
@@ -142,10 +152,10 @@ func (t *Term) reviewWitness(other raft.ServerID) (useless bool) {
 	return v.Lost() || report.Has(wire.WitnessSetBack)
 }
 
-// awaitsRepair reports whether the witness should stay beside three nodes, because one of them is silent
-// and AutoReplace will remove it. Without the witness the number of voters would be odd, and the dead
-// voter would stay.
-func (t *Term) awaitsRepair(others []raft.ServerID) bool {
+// isWitnessNeededForRepair reports whether the witness should stay beside three nodes, because one
+// of them is silent and AutoReplace will remove it. Without the witness the number of voters would
+// be odd, and the dead voter would stay.
+func (t *Term) isWitnessNeededForRepair(others []raft.ServerID) bool {
 	n := t.node
 	if n.AutoReplace == 0 || len(others) != 2 || n.Witness == nil || n.Witness.View().Down() {
 		return false
@@ -161,36 +171,38 @@ func (t *Term) allAnswer(nodes []raft.ServerID) bool {
 	})
 }
 
-// reserveWitness gives the witness its vote before one of three voting nodes is removed, and keeps it
-// there until done is called. If the register does not help soon, the node is removed without it.
+// reserveWitness gives the witness a vote before one of three voting nodes is removed, and keeps
+// the vote until done is called. If the register does not answer soon, the node is removed without
+// a witness.
 func (t *Term) reserveWitness(ctx context.Context, leaving raft.ServerID) (done func()) {
 	n := t.node
-	_, others := witness.In(n.configuration(), n.Server)
+	_, others := witness.In(n.latestConfiguration(), n.Server)
 	if n.Witness == nil || n.Root().Level() < level.Witness || len(others) != 2 || !slices.Contains(others, leaving) {
 		return func() {}
 	}
-	t.seat.reserved.Add(1)
+	t.witnessState.reservations.Add(1)
 	ctx, cancel := context.WithTimeout(ctx, n.CallTimeout/4)
 	defer cancel()
 	if err := t.addWitness(ctx, leaving); err != nil {
 		n.Logger.Debug("the witness gets its vote after the removal", "err", err)
 	}
-	return func() { t.seat.reserved.Add(-1) }
+	return func() { t.witnessState.reservations.Add(-1) }
 }
 
-// addWitness makes a new witness of the register, and gives it a vote, if the cell has two voting nodes
-// beside leaving, which may be "".
+// addWitness creates a new witness in the register and gives it a vote, if the cell has two voting
+// nodes besides leaving, which may be "".
 func (t *Term) addWitness(ctx context.Context, leaving raft.ServerID) error {
 	n := t.node
-	return t.changer.change(ctx, "the witness", func(conf raft.Configuration) (offer, error) {
+	return t.changer.changeConfig(ctx, "the witness", func(conf raft.Configuration) (configChange, error) {
 		id, others := witness.In(conf, n.Server)
 		staying := slices.DeleteFunc(slices.Clone(others), func(id raft.ServerID) bool { return id == leaving })
 		if id != "" || len(staying) != 1 {
 			return nil, nil
 		}
-		// If they answer in this term, no other leader has been elected, whose witness this would spoil.
+		// If all nodes answer in this term, no other leader has been elected, so no other leader's
+		// witness is overwritten.
 		if !t.allAnswer(others) {
-			return nil, errOtherAway
+			return nil, errOtherNodeSilent
 		}
 		p, _ := n.Peers.Progress(staying[0])
 		cell := fmt.Sprintf("%x", n.Peers.CellID())
@@ -198,21 +210,24 @@ func (t *Term) addWitness(ctx context.Context, leaving raft.ServerID) error {
 		if err != nil {
 			return nil, err
 		}
-		return voteFor(raft.Server{ID: id, Address: witness.Address}), nil
+		return promotionOf(raft.Server{ID: id, Address: witness.Address}), nil
 	})
 }
 
-// removeWitness takes the vote from the witness.
+// removeWitness removes the witness from the configuration, unless the voters have changed or the
+// witness is reserved.
 func (t *Term) removeWitness(id raft.ServerID) error {
-	_, decided := witness.In(t.node.configuration(), t.node.Server)
-	return t.changer.change(t.ctx, "removing the witness", func(conf raft.Configuration) (offer, error) {
+	_, decided := witness.In(t.node.latestConfiguration(), t.node.Server)
+	return t.changer.changeConfig(t.ctx, "removing the witness", func(conf raft.Configuration) (configChange, error) {
 		now, others := witness.In(conf, t.node.Server)
-		if now != id || !slices.Equal(others, decided) || t.seat.reserved.Load() > 0 {
+		if now != id || !slices.Equal(others, decided) || t.witnessState.reservations.Load() > 0 {
 			return nil, nil
 		}
 		return removalOf(id), nil
 	})
 }
 
-// nodes are the servers of the latest configuration, without the witness.
-func (n *Node) nodes() []raft.Server { return witness.Nodes(n.configuration()).Servers }
+// serversWithoutWitness returns the servers of the latest configuration that are real nodes.
+func (n *Node) serversWithoutWitness() []raft.Server {
+	return witness.Nodes(n.latestConfiguration()).Servers
+}

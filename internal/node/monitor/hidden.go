@@ -5,31 +5,32 @@ import (
 	"github.com/chubbygo/chubby/internal/state"
 )
 
-// Anybody who sees the status page sees LockHistory. So an event there is shown only if everybody
-// could read its path when it happened, and ever since. Asking only when the event is shown would
-// not do: a deleted directory has no lists any more, and its parent's lists would answer.
+// Every visitor of the status page sees LockHistory. So an event there is shown only if everybody
+// could read its path when it happened, and ever since. A check only at the time of showing would
+// not be enough: a deleted directory has no access control lists any more, and those of its parent
+// would apply.
 
-// noteLockEvent adds e to LockHistory, with the path of about, an event of the batch. about is nil
-// if e concerns no lock; then e is shown only while the cell has no access control lists.
-func (m *Monitor) noteLockEvent(b *member.Batch, about *state.Event, e Event) {
+// recordLockEvent adds e to LockHistory. e takes its path from about, an event of the batch. If e
+// concerns no lock, about is nil, and e is shown only while the cell has no access control lists.
+func (m *Monitor) recordLockEvent(b *member.Batch, about *state.Event, e Event) {
 	if about == nil {
 		e.hidden = b.After.Guarded()
 	} else {
 		e.Path, e.hidden = about.Path, !b.After.PublicEvent(about)
 	}
-	m.LockHistory.add(e)
+	m.LockHistory.addEvent(e)
 }
 
-// HideUnreadable hides, for good, the events at paths that not everybody may read in root,
-// which is nil while the node is in no cell.
+// HideUnreadable permanently hides the events at paths that not everybody may read in root. root is
+// nil while the node is in no cell.
 func (h *History) HideUnreadable(root *state.State) {
 	if root == nil || !root.Guarded() {
 		return
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for i := range h.list {
-		e := &h.list[i]
+	for i := range h.events {
+		e := &h.events[i]
 		e.hidden = e.hidden || e.Path == "" || !root.Public(e.Path)
 	}
 }

@@ -7,99 +7,110 @@ import (
 	"unicode/utf8"
 )
 
-// Kind is what happened.
+// Kind is the type of an Event.
 type Kind uint8
 
-// What is remembered, and what the fields of an Event mean then.
+// The kinds of events, and the meaning of an Event's fields for each kind.
 const (
-	Led        Kind = iota + 1 // Who leads the cell after Before; nobody did for Lasted
-	Leaderless                 // nobody leads the cell; Before did
-	Silent                     // the member Who does not answer the cell leader
-	Expired                    // the session Who ended with its lease, and with it the lock at Path and Locks-1 others
-	Elected                    // Who leads at Path, after Before if that is not ""
-	Crashed                    // as Expired, but the session ended because its process had
+	// Led means that the member in Who became cell leader after the member in Before. Lasted is how
+	// long the cell had no leader.
+	Led Kind = iota + 1
+	// Leaderless means that the cell has no leader. Before is its last leader.
+	Leaderless
+	// Silent means that the member in Who does not answer the cell leader.
+	Silent
+	// Expired means that the lease of the session in Who ran out. Locks is the number of locks that
+	// the session lost, and Path is the first of them.
+	Expired
+	// Elected means that the session in Who won the election at Path. Before is the previous
+	// winner, or "".
+	Elected
+	// Crashed is like Expired, but the session ended because its process had ended.
+	Crashed
 )
 
-// Event is one thing that happened. As LastHour returns it, it takes eventBytes at most.
+// Event is an entry of a History. An Event that LastHour returns takes at most maxEventBytes.
 type Event struct {
 	At                time.Time
-	Lasted            time.Duration // so far, if it is Open
+	Lasted            time.Duration // for an Open event, the duration so far
 	Path, Who, Before string
-	More              int32 // others of this Kind in the same minute, which have no Event of their own
+	More              int32 // further events of this Kind in the same minute, only counted
 	Locks             int32
 	Kind              Kind
-	Open              bool // it is still so
-	hidden            bool // access control lists hide its names; see hidden.go
+	Open              bool // the condition still lasts
+	hidden            bool // access control lists hide the event's names; see hidden.go
 }
 
 const (
-	eventBytes = 256
-	textMost   = 160 // of the three texts together; the rest is the struct
-	nameMost   = 40
-	// minuteMost is how many events of one Kind there are in a minute. If a machine with a thousand sessions dies, the history
-	// gets a few events and a number.
-	minuteMost = 4
+	maxEventBytes = 256
+	maxTextBytes  = 160 // for Path, Who and Before together; the struct takes the rest
+	maxNameBytes  = 40
+	// maxEventsPerMinute is how many events of one Kind a History records in a minute. If a machine
+	// with a thousand sessions dies, the history gets a few events and a count.
+	maxEventsPerMinute = 4
 )
 
 // History keeps the newest events, the oldest first. However much happens, the histories of a
 // Monitor take about 70 KiB together, and the whole path of each event.
 type History struct {
-	most int
+	maxEvents int
 
-	mu   sync.Mutex
-	list []Event
+	mu     sync.Mutex
+	events []Event
 }
 
-// room reports whether an event of this kind may be added now. If not, it counts the event in More of the last one.
-func (h *History) room(kind Kind) bool {
+// admitEvent reports whether an event of this kind may be added now. If not, it counts the event in
+// the field More of the newest event of this kind.
+func (h *History) admitEvent(kind Kind) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.roomLocked(kind, time.Now())
+	return h.admitEventLocked(kind, time.Now())
 }
 
-func (h *History) roomLocked(kind Kind, now time.Time) bool {
+func (h *History) admitEventLocked(kind Kind, now time.Time) bool {
 	var last *Event
 	n := 0
-	for i := len(h.list) - 1; i >= 0 && now.Sub(h.list[i].At) < time.Minute; i-- {
-		if e := &h.list[i]; e.Kind == kind {
+	for i := len(h.events) - 1; i >= 0 && now.Sub(h.events[i].At) < time.Minute; i-- {
+		if e := &h.events[i]; e.Kind == kind {
 			if last == nil {
 				last = e
 			}
 			n++
 		}
 	}
-	if n < minuteMost {
+	if n < maxEventsPerMinute {
 		return true
 	}
 	last.More++
 	return false
 }
 
-// add adds an event that happens now. Names that are too long are cut in their middle.
-func (h *History) add(e Event) {
+// addEvent adds an event that happens now. It shortens names that are too long.
+func (h *History) addEvent(e Event) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.addLocked(e, time.Now())
+	h.addEventLocked(e, time.Now())
 }
 
-func (h *History) addLocked(e Event, at time.Time) {
+func (h *History) addEventLocked(e Event, at time.Time) {
 	e.At = at
-	e.Who, e.Before = clip(e.Who, nameMost), clip(e.Before, nameMost)
-	e.Path = strings.Clone(e.Path) // whole, because access control lists are asked about it
-	if len(h.list) == h.most {
-		copy(h.list, h.list[1:])
-		h.list = h.list[:h.most-1]
+	e.Who, e.Before = shortenMiddle(e.Who, maxNameBytes), shortenMiddle(e.Before, maxNameBytes)
+	e.Path = strings.Clone(e.Path) // Keep the whole path, to check it against access control lists.
+	if len(h.events) == h.maxEvents {
+		copy(h.events, h.events[1:])
+		h.events = h.events[:h.maxEvents-1]
 	}
-	h.list = append(h.list, e)
+	h.events = append(h.events, e)
 }
 
-// clip gives a copy of s with most bytes at most: s may be a piece of something large, and both of its ends tell it from others.
-func clip(s string, most int) string {
-	if len(s) <= most {
+// shortenMiddle returns a copy of s with at most maxBytes. It cuts out the middle, because both
+// ends help to tell names apart. It always copies, because s may be a slice of a large string.
+func shortenMiddle(s string, maxBytes int) string {
+	if len(s) <= maxBytes {
 		return strings.Clone(s)
 	}
 	const cut = "…"
-	head, tail := (most-len(cut))/2, len(s)-(most-len(cut)+1)/2
+	head, tail := (maxBytes-len(cut))/2, len(s)-(maxBytes-len(cut)+1)/2
 	for head > 0 && !utf8.RuneStart(s[head]) {
 		head--
 	}
@@ -109,28 +120,29 @@ func clip(s string, most int) string {
 	return s[:head] + cut + s[tail:]
 }
 
-// lasts notes that something has been so for d. It adds an event that is Open, unless there is one.
-func (h *History) lasts(e Event, d time.Duration) {
+// beginOpenEvent records a condition that has lasted for d, as an Open event. It does nothing if
+// the history has this Open event already.
+func (h *History) beginOpenEvent(e Event, d time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if now := time.Now(); h.open(e.Kind, e.Who) == nil && h.roomLocked(e.Kind, now) {
+	if now := time.Now(); h.findOpenEvent(e.Kind, e.Who) == nil && h.admitEventLocked(e.Kind, now) {
 		e.Open = true
-		h.addLocked(e, now.Add(-d))
+		h.addEventLocked(e, now.Add(-d))
 	}
 }
 
-// ended closes the event that lasts has added, if there is one.
-func (h *History) ended(kind Kind, who string) {
+// endOpenEvent closes the event that beginOpenEvent added, if there is one.
+func (h *History) endOpenEvent(kind Kind, who string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if old := h.open(kind, who); old != nil {
+	if old := h.findOpenEvent(kind, who); old != nil {
 		old.Open, old.Lasted = false, time.Since(old.At)
 	}
 }
 
-func (h *History) open(kind Kind, who string) *Event {
-	for i := range h.list {
-		if e := &h.list[i]; e.Open && e.Kind == kind && e.Who == clip(who, nameMost) {
+func (h *History) findOpenEvent(kind Kind, who string) *Event {
+	for i := range h.events {
+		if e := &h.events[i]; e.Open && e.Kind == kind && e.Who == shortenMiddle(who, maxNameBytes) {
 			return e
 		}
 	}
@@ -143,12 +155,12 @@ func (h *History) LastHour() []Event {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var all []Event
-	for _, e := range h.list {
+	for _, e := range h.events {
 		if e.Open {
 			e.Lasted = time.Since(e.At)
 		}
 		if !e.hidden && time.Since(e.At)-e.Lasted < time.Hour {
-			e.Path = clip(e.Path, textMost-len(e.Who)-len(e.Before))
+			e.Path = shortenMiddle(e.Path, maxTextBytes-len(e.Who)-len(e.Before))
 			all = append(all, e)
 		}
 	}

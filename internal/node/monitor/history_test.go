@@ -11,16 +11,17 @@ import (
 	"unsafe"
 )
 
-// However much happens, and whatever it is called, a Monitor keeps to its size, and what concerns the cell stays for its hour.
+// However much happens, and whatever it is called, a Monitor keeps to its size, and what concerns
+// the cell stays for its hour.
 func TestHistoryBound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(Config{Logger: slog.New(slog.DiscardHandler)})
-		l.CellHistory.add(Event{Kind: Led, Who: "a"})
+		l.CellHistory.addEvent(Event{Kind: Led, Who: "a"})
 		long := strings.Repeat("界", 2000)
 		for i := range 50 * 6 {
 			for j := range 20 {
-				if name := fmt.Sprint(i, "-", j, long); l.LockHistory.room(Elected) {
-					l.LockHistory.add(Event{Kind: Elected, Path: "/" + name, Who: name, Before: name})
+				if name := fmt.Sprint(i, "-", j, long); l.LockHistory.admitEvent(Elected) {
+					l.LockHistory.addEvent(Event{Kind: Elected, Path: "/" + name, Who: name, Before: name})
 				}
 			}
 			time.Sleep(10 * time.Second)
@@ -28,10 +29,10 @@ func TestHistoryBound(t *testing.T) {
 		size := unsafe.Sizeof(*l)
 		seen := 0
 		for _, events := range []*History{&l.CellHistory, &l.LockHistory} {
-			size += uintptr(events.most) * unsafe.Sizeof(Event{})
+			size += uintptr(events.maxEvents) * unsafe.Sizeof(Event{})
 			for _, e := range events.LastHour() {
 				texts := len(e.Path) + len(e.Who) + len(e.Before)
-				if int(unsafe.Sizeof(e))+texts > eventBytes || !utf8.ValidString(e.Path+e.Who+e.Before) {
+				if int(unsafe.Sizeof(e))+texts > maxEventBytes || !utf8.ValidString(e.Path+e.Who+e.Before) {
 					t.Fatalf("%d bytes: %+v", int(unsafe.Sizeof(e))+texts, e)
 				}
 				size += uintptr(texts)
@@ -41,10 +42,10 @@ func TestHistoryBound(t *testing.T) {
 		if size > 70<<10 {
 			t.Errorf("%d bytes", size)
 		}
-		if seen != l.LockHistory.most+1 || len(l.CellHistory.LastHour()) != 1 {
+		if seen != l.LockHistory.maxEvents+1 || len(l.CellHistory.LastHour()) != 1 {
 			t.Errorf("%d events, %d of the cell", seen, len(l.CellHistory.LastHour()))
 		}
-		if e := l.LockHistory.LastHour()[l.LockHistory.most-1]; e.More < 50 || !strings.Contains(e.Path, "…") {
+		if e := l.LockHistory.LastHour()[l.LockHistory.maxEvents-1]; e.More < 50 || !strings.Contains(e.Path, "…") {
 			t.Errorf("the last one: %+v", e)
 		}
 		time.Sleep(time.Hour)
@@ -64,21 +65,21 @@ func TestHistoryLasts(t *testing.T) {
 				t.Errorf("%+v, want one of %v", all, lasted)
 			}
 		}
-		l.CellHistory.ended(Silent, "b")
+		l.CellHistory.endOpenEvent(Silent, "b")
 		for i := range 2 * 60 {
-			l.CellHistory.lasts(Event{Kind: Silent, Who: "b"}, time.Duration(i)*time.Minute+2*time.Second)
+			l.CellHistory.beginOpenEvent(Event{Kind: Silent, Who: "b"}, time.Duration(i)*time.Minute+2*time.Second)
 			time.Sleep(time.Minute)
 		}
 		want(true, 2*time.Hour+2*time.Second)
-		l.CellHistory.ended(Silent, "a")
+		l.CellHistory.endOpenEvent(Silent, "a")
 		want(true, 2*time.Hour+2*time.Second)
-		l.CellHistory.ended(Silent, "b")
+		l.CellHistory.endOpenEvent(Silent, "b")
 		time.Sleep(59 * time.Minute)
 		want(false, 2*time.Hour+2*time.Second)
 		time.Sleep(time.Minute)
-		l.CellHistory.lasts(Event{Kind: Silent, Who: "b"}, 3*time.Second)
+		l.CellHistory.beginOpenEvent(Event{Kind: Silent, Who: "b"}, 3*time.Second)
 		time.Sleep(time.Second)
-		l.CellHistory.ended(Silent, "b")
+		l.CellHistory.endOpenEvent(Silent, "b")
 		time.Sleep(time.Minute)
 		want(false, 4*time.Second)
 	})

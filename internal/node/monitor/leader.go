@@ -10,108 +10,118 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// leaderState is what this node saw of the cell's leaders.
+// leaderState records the cell leaders that this node has seen, and what it has logged about them.
 type leaderState struct {
 	sync.Mutex
-	last   member.Leader // the last leader, also after it was lost
-	since  time.Time     // when last was seen first
-	gap    time.Duration // how long the cell had no leader before last came, or came back
-	lost   time.Time     // when last was heard last; zero while it leads
-	logged member.Leader // the leader that the log named last
-	budget notice.Budget // of the lines that name a leader
-	silent notice.State
+	last          member.Leader // the newest known leader, even after it was lost
+	firstSeen     time.Time     // when this node first saw the newest leader
+	leaderlessFor time.Duration // how long the cell had no leader before the newest came or returned
+	lostAt        time.Time     // when the lost leader was last heard; zero while it leads
+	lastLogged    member.Leader // the leader that the log named most recently
+	logBudget     notice.Budget // limits the log lines that name a new leader
+	silenceLog    notice.State  // limits the log lines about a silent or missing leader
 }
 
-// sameLeader is false for a node that was elected again: calls had to wait for that election as well.
-func sameLeader(a, b member.Leader) bool { return a.Server == b.Server && a.Term == b.Term }
+// isSameLeader compares server and term. A node that was elected again counts as a new leader,
+// because calls had to wait for that election too.
+func isSameLeader(a, b member.Leader) bool { return a.Server == b.Server && a.Term == b.Term }
 
-// LeaderChanged counts, remembers and logs who leads the cell; see member.Listener.
+// LeaderChanged counts, records and logs a change of the cell leader; see member.Listener.
 func (m *Monitor) LeaderChanged(to member.Leader) {
 	l, now := &m.leader, time.Now()
 	l.Lock()
 	defer l.Unlock()
 	if to.Server == "" {
-		m.leaderLost(to.Heard, now)
+		m.recordLeaderLost(to.Heard, now)
 		return
 	}
-	l.gap = now.Sub(cmp.Or(l.lost, now))
-	l.lost = time.Time{}
-	if !sameLeader(to, l.last) { // else it was only out of sight
+	l.leaderlessFor = now.Sub(cmp.Or(l.lostAt, now))
+	l.lostAt = time.Time{}
+	if !isSameLeader(to, l.last) { // Otherwise the same leader was only unreachable for a while.
 		if l.last.Server != "" {
 			m.LeaderChanges.Add(1)
 		}
-		if m.CellHistory.room(Led) {
-			m.CellHistory.add(Event{Kind: Led, Who: transport.NodeID(to.Server), Before: transport.NodeID(l.last.Server), Lasted: l.gap})
+		if m.CellHistory.admitEvent(Led) {
+			m.CellHistory.addEvent(Event{
+				Kind:   Led,
+				Who:    transport.NodeID(to.Server),
+				Before: transport.NodeID(l.last.Server),
+				Lasted: l.leaderlessFor,
+			})
 		}
-		l.last, l.since = to, now
+		l.last, l.firstSeen = to, now
 	}
-	m.CellHistory.ended(Leaderless, "")
-	if sameLeader(to, l.logged) && l.silent.Ends() {
-		m.log.Info("cell leader answers", "leader", transport.NodeID(to.Server), "after", round(l.gap))
+	m.CellHistory.endOpenEvent(Leaderless, "")
+	if isSameLeader(to, l.lastLogged) && l.silenceLog.Ends() {
+		m.log.Info("cell leader answers", "leader", transport.NodeID(to.Server), "after", roundForLog(l.leaderlessFor))
 	}
 	m.logLeader(now)
 }
 
-// leaderLost notes that no leader is known. Called with m.leader locked.
-func (m *Monitor) leaderLost(heard, now time.Time) {
+// recordLeaderLost records that this node knows no leader any more. The caller holds m.leader's
+// mutex.
+func (m *Monitor) recordLeaderLost(heard, now time.Time) {
 	l := &m.leader
-	if l.last.Server == "" || !l.lost.IsZero() {
+	if l.last.Server == "" || !l.lostAt.IsZero() {
 		return
 	}
-	l.lost = now
-	if l.last.Self { // most of the others are silent; if that lasts, checkLeader logs it
+	l.lostAt = now
+	if l.last.Self { // This node lost its majority. If that lasts, checkLeader logs it.
 		return
 	}
-	l.lost = cmp.Or(heard, now)
-	// A leader that hands over was heard a moment ago: it sends four heartbeats in one timeout.
-	if quiet := now.Sub(l.lost); quiet > m.c.HeartbeatTimeout/2 && l.silent.Lasts(now, quiet) {
-		m.log.Warn("cell leader silent", "leader", transport.NodeID(l.last.Server), "since", round(quiet))
+	l.lostAt = cmp.Or(heard, now)
+	// Do not warn about a handover. A leader sends four heartbeats per timeout, so one that hands
+	// over was heard a moment ago.
+	if quiet := now.Sub(l.lostAt); quiet > m.config.HeartbeatTimeout/2 && l.silenceLog.Lasts(now, quiet) {
+		m.log.Warn("cell leader silent", "leader", transport.NodeID(l.last.Server), "since", roundForLog(quiet))
 	}
 }
 
-// logLeader names a new leader in the log. If the budget is spent, checkLeader tries again. Called with m.leader locked.
+// logLeader names a new leader in the log. If the log budget is spent, checkLeader tries again
+// later. The caller holds m.leader's mutex.
 func (m *Monitor) logLeader(now time.Time) {
 	l := &m.leader
-	if sameLeader(l.last, l.logged) || !l.budget.Take(now) {
+	if isSameLeader(l.last, l.lastLogged) || !l.logBudget.Take(now) {
 		return
 	}
 	attrs := []any{"leader", transport.NodeID(l.last.Server)}
-	if l.logged.Server != "" {
-		attrs = append(attrs, "before", transport.NodeID(l.logged.Server))
+	if l.lastLogged.Server != "" {
+		attrs = append(attrs, "before", transport.NodeID(l.lastLogged.Server))
 	}
 	attrs = append(attrs, "term", l.last.Term)
-	if l.logged.Server != "" && l.gap >= time.Millisecond {
-		attrs = append(attrs, "gap", round(l.gap))
+	if l.lastLogged.Server != "" && l.leaderlessFor >= time.Millisecond {
+		attrs = append(attrs, "gap", roundForLog(l.leaderlessFor))
 	}
 	m.log.Info("cell leader", attrs...)
-	l.logged = l.last
-	l.silent.Ends()
+	l.lastLogged = l.last
+	l.silenceLog.Ends()
 }
 
-// checkLeader logs a leader that the log has not named yet, or that there is none. began is when raft began to run.
+// checkLeader logs a leader that the log has not named yet, or that the cell has no leader. began
+// is the time at which raft started.
 func (m *Monitor) checkLeader(began time.Time) {
 	l, now := &m.leader, time.Now()
 	l.Lock()
-	since, before, due := now.Sub(cmp.Or(l.lost, began)), l.logged.Server, false
+	since, before, due := now.Sub(cmp.Or(l.lostAt, began)), l.lastLogged.Server, false
 	switch {
-	case l.last.Server != "" && l.lost.IsZero():
+	case l.last.Server != "" && l.lostAt.IsZero():
 		m.logLeader(now)
-	case since >= 2*checkEvery:
+	case since >= 2*checkInterval:
 		if l.last.Server != "" {
-			m.CellHistory.lasts(Event{Kind: Leaderless, Before: transport.NodeID(l.last.Server)}, since)
+			m.CellHistory.beginOpenEvent(Event{Kind: Leaderless, Before: transport.NodeID(l.last.Server)}, since)
 		}
-		due = l.silent.Lasts(now, since)
+		due = l.silenceLog.Lasts(now, since)
 	}
 	l.Unlock()
 	if !due {
 		return
 	}
-	attrs := []any{"since", round(since)}
+	attrs := []any{"since", roundForLog(since)}
 	if before != "" {
 		attrs = append(attrs, "before", transport.NodeID(before))
 	}
 	cause := "most voters are silent, or this node does not reach them"
-	if err := m.c.Missing(); err != nil {
+	if err := m.config.Missing(); err != nil {
 		cause = err.Error()
 	}
 	m.log.Warn("no cell leader", append(attrs, "cause", cause)...)
@@ -122,5 +132,5 @@ func (m *Monitor) LeaderFor() time.Duration {
 	m.leader.Lock()
 	defer m.leader.Unlock()
 	now := time.Now()
-	return now.Sub(cmp.Or(m.leader.since, now))
+	return now.Sub(cmp.Or(m.leader.firstSeen, now))
 }

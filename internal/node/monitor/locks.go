@@ -11,7 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state"
 )
 
-// Locks tells principal how locks stand, with everything that was acknowledged before the call, and how long they have been held.
+// Locks returns the holders and waiters of the locks that principal asks for, and how long the
+// locks have been held. The answer includes every write that was acknowledged before the call.
 func (m *Monitor) Locks(ctx context.Context, principal string, c *wire.LocksCall) (*wire.LocksAnswer, error) {
 	root, err := m.node.Read(ctx)
 	if err != nil {
@@ -21,64 +22,70 @@ func (m *Monitor) Locks(ctx context.Context, principal string, c *wire.LocksCall
 	if err != nil {
 		return nil, err
 	}
-	now := m.c.Clock.Boot()
+	now := m.config.Clock.Boot()
 	for _, l := range a.Locks {
 		for i, h := range l.State.Holders {
-			l.Held[i].Time, l.Held[i].AtLeast = m.revisions.since(h.Since, now)
+			l.Held[i].Time, l.Held[i].AtLeast = m.revisions.ageOf(h.Since, now)
 		}
 	}
 	return a, nil
 }
 
-// surveys limits the searches through all locks to one surveyPart of a processor, however many people ask. One search runs at a time,
-// its result is used again for a moment, and a long search is followed by a long pause.
-type surveys struct {
-	turn  chan struct{} // cap 1: full while a search runs; it guards the rest
-	next  time.Time     // the next search begins no earlier
-	found map[string]*Survey
+// surveyLimiter limits the searches through all locks to about 1/surveyPauseFactor of a processor,
+// however many callers there are. Only one search runs at a time, its result is reused for a
+// moment, and a long search is followed by a long pause.
+type surveyLimiter struct {
+	running     chan struct{}      // semaphore, full while a search runs; guards the other fields
+	nextAllowed time.Time          // the earliest time at which the next search may begin
+	cached      map[string]*Survey // recent results, by search text
 }
 
 const (
-	surveyFresh = time.Second
-	surveyPart  = 20
-	surveysKept = 16 // searches
+	minSurveyReuse    = time.Second // a search result is reused for at least this long
+	surveyPauseFactor = 20          // the pause after a search is this many times its duration
+	maxCachedSurveys  = 16
 )
 
-// Survey is who holds what, as this node knows it.
+// Survey lists locks and their holders, as this node knows them.
 type Survey struct {
 	state.Survey
-	At time.Time // when it was so; zero = not known, since the node has not caught up with the cell yet
+	// At is the time that the survey describes. It is zero if the node has not caught up with the
+	// cell yet.
+	At time.Time
 
-	times  *revisionTimes
-	now    time.Duration // At, by Clock.Boot
-	looked time.Time
-	took   time.Duration
+	times    *revisionTimes
+	bootTime time.Duration // the time At, measured by Clock.Boot
+	began    time.Time
+	took     time.Duration
 }
 
 // Since tells how long before At the cell reached a revision.
 func (s *Survey) Since(revision uint64) (t wire.HeldTime) {
-	t.Time, t.AtLeast = s.times.since(revision, s.now)
+	t.Time, t.AtLeast = s.times.ageOf(revision, s.bootTime)
 	return t
 }
 
-// Survey searches for locks; see state.State.Survey. The result is at most 1 s old, or older if there are very many locks. The call
-// waits for its turn until ctx ends.
+// Survey searches for locks; see state.State.Survey. The result is at most 1 s old, or older if
+// there are very many locks. The call waits for its turn until ctx ends.
 func (m *Monitor) Survey(ctx context.Context, search string) (*Survey, error) {
-	return m.surveys.ask(ctx, search, m.survey)
+	return m.surveys.runOrReuse(ctx, search, m.runSurvey)
 }
 
-func (c *surveys) ask(ctx context.Context, search string, look func(string) *Survey) (*Survey, error) {
+// runOrReuse returns a recent result of the same search, or waits for its turn and calls runSurvey.
+func (c *surveyLimiter) runOrReuse(
+	ctx context.Context, search string, runSurvey func(string) *Survey,
+) (*Survey, error) {
 	select {
-	case c.turn <- struct{}{}:
+	case c.running <- struct{}{}:
 	case <-ctx.Done():
-		return nil, busy(ctx)
+		return nil, surveyBusyError(ctx)
 	}
-	defer func() { <-c.turn }()
-	last := c.found[search]
-	if last != nil && time.Since(last.looked) < max(surveyFresh, surveyPart*last.took) {
+	defer func() { <-c.running }()
+	last := c.cached[search]
+	if last != nil && time.Since(last.began) < max(minSurveyReuse, surveyPauseFactor*last.took) {
 		return last, nil
 	}
-	if wait := time.Until(c.next); wait > 0 {
+	if wait := time.Until(c.nextAllowed); wait > 0 {
 		pause := time.NewTimer(wait)
 		defer pause.Stop()
 		select {
@@ -87,35 +94,37 @@ func (c *surveys) ask(ctx context.Context, search string, look func(string) *Sur
 			if last != nil {
 				return last, nil
 			}
-			return nil, busy(ctx)
+			return nil, surveyBusyError(ctx)
 		}
 	}
 	began := time.Now()
-	s := look(search)
-	s.looked, s.took = began, time.Since(began)
-	c.next = time.Now().Add(surveyPart * s.took)
-	if c.found == nil || len(c.found) == surveysKept {
-		c.found = make(map[string]*Survey)
+	s := runSurvey(search)
+	s.began, s.took = began, time.Since(began)
+	c.nextAllowed = time.Now().Add(surveyPauseFactor * s.took)
+	if c.cached == nil || len(c.cached) == maxCachedSurveys {
+		c.cached = make(map[string]*Survey)
 	}
-	c.found[search] = s
+	c.cached[search] = s
 	return s, nil
 }
 
-func busy(ctx context.Context) error {
-	return fmt.Errorf("%w: others look for locks on this node; ask again in a few seconds: %w", fault.ErrOverloaded, ctx.Err())
+func surveyBusyError(ctx context.Context) error {
+	return fmt.Errorf("%w: others look for locks on this node; ask again in a few seconds: %w",
+		fault.ErrOverloaded, ctx.Err())
 }
 
-func (m *Monitor) survey(search string) *Survey {
-	s := &Survey{times: &m.revisions, now: m.c.Clock.Boot()}
+func (m *Monitor) runSurvey(search string) *Survey {
+	s := &Survey{times: &m.revisions, bootTime: m.config.Clock.Boot()}
 	root := m.node.Root()
-	if root == nil { // in no cell yet
+	if root == nil { // The node is in no cell yet.
 		return s
 	}
 	if age, err := m.node.Age(); err == nil {
-		if age < currentAge { // else the node is cut off, and times count up to when it was not
+		// If the node is cut off, the survey describes the last moment at which it was current.
+		if age < maxCurrentAge {
 			age = 0
 		}
-		s.now, s.At = s.now-age, time.Now().Add(-age)
+		s.bootTime, s.At = s.bootTime-age, time.Now().Add(-age)
 	}
 	s.Survey = root.Survey(search)
 	return s

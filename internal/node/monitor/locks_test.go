@@ -12,11 +12,11 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// However many people look for whatever, looking takes a twentieth of one processor. Who has no turn in time hears that, or what was
-// found last.
+// However many people look for whatever, looking takes a twentieth of one processor. Who has no
+// turn in time hears that, or what was found last.
 func TestSurveysShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := surveys{turn: make(chan struct{}, 1)}
+		c := surveyLimiter{running: make(chan struct{}, 1)}
 		looks, took := 0, 100*time.Millisecond
 		look := func(string) *Survey {
 			looks++
@@ -31,7 +31,7 @@ func TestSurveysShare(t *testing.T) {
 			wg.Go(func() {
 				for time.Since(start) < time.Minute {
 					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-					s, err := c.ask(ctx, fmt.Sprint(i%20), look)
+					s, err := c.runOrReuse(ctx, fmt.Sprint(i%20), look)
 					cancel()
 					mu.Lock()
 					if s != nil {
@@ -47,7 +47,7 @@ func TestSurveysShare(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if part := time.Duration(looks) * took * surveyPart; part > time.Since(start) || looks < 20 {
+		if part := time.Duration(looks) * took * surveyPauseFactor; part > time.Since(start) || looks < 20 {
 			t.Errorf("%d looks in %v", looks, time.Since(start))
 		}
 		if told < looks || refused == 0 {

@@ -11,43 +11,45 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// silentAfter is how long a member must be silent before the log says so. A restart of its process takes less.
-const silentAfter = 2 * time.Second
+// logSilenceAfter is how long a member must be silent before the log says so. A restart of its
+// process takes less time.
+const logSilenceAfter = 2 * time.Second
 
-// memberWatch logs which members are silent, and which came, went or got a vote. Only the cell leader logs, but every node keeps the
-// list of members, so that a new leader knows what is new. It belongs to the goroutine of Run.
-type memberWatch struct {
+// memberLogger logs which members are silent, and which joined, left or got a vote. Only the cell
+// leader logs, but every node keeps the list of members, so that a new leader knows what has
+// changed. Only the goroutine of Run uses a memberLogger.
+type memberLogger struct {
 	*Monitor
-	last   []raft.Server // the members at the last check
-	silent map[raft.ServerID]*notice.State
-	fresh  map[string]*freshNode // by node ID
+	lastMembers []raft.Server // the members at the previous check
+	silenceLogs map[raft.ServerID]*notice.State
+	freshNodes  map[string]*freshNode // by node ID
 }
 
-// freshNode is a node with an empty disk that asks for the place of the member with its ID.
+// freshNode is a node with an empty disk that asks to replace the member with the same ID.
 type freshNode struct {
-	since, seen time.Time // when it was seen waiting first, and last
-	waits       notice.State
-	by          string // who removed the old disk; "" while that is a member
+	firstSeen, lastSeen time.Time    // when the node was first and last seen waiting
+	waitLog             notice.State // limits the log lines that say that the node waits
+	replacedBy          string       // the cause of the replacement; "" while the old disk is a member
 }
 
-func (w *memberWatch) check() {
-	before, servers := w.last, w.node.Configuration().Servers
-	w.last = servers
+func (w *memberLogger) checkMembers() {
+	before, servers := w.lastMembers, w.node.Configuration().Servers
+	w.lastMembers = servers
 	term := w.node.Term()
 	if term == nil || !term.Stands() {
-		w.forgetAllBut(nil) // the next leader sees for itself
-		w.fresh = nil
+		w.forgetAllBut(nil) // This node does not lead, and the next leader keeps its own records.
+		w.freshNodes = nil
 		return
 	}
 	w.Writes.Add(0, 0)
-	if w.fresh == nil {
-		w.silent, w.fresh = make(map[raft.ServerID]*notice.State), make(map[string]*freshNode)
+	if w.freshNodes == nil {
+		w.silenceLogs, w.freshNodes = make(map[raft.ServerID]*notice.State), make(map[string]*freshNode)
 	}
 	now, tolerated := time.Now(), w.node.Tolerated()
 	if before != nil {
 		w.logChanges(before, servers, tolerated)
 	}
-	w.logFresh(now)
+	w.logFreshNodes(now)
 	w.forgetAllBut(servers)
 	for _, s := range servers {
 		if s.ID != w.node.Server() {
@@ -57,34 +59,35 @@ func (w *memberWatch) check() {
 	}
 }
 
-// forgetAllBut ends the silence of all members that are not in keep.
-func (w *memberWatch) forgetAllBut(keep []raft.Server) {
-	for id := range w.silent {
+// forgetAllBut drops the record of silence of every member that is not in keep, and closes its
+// Silent event.
+func (w *memberLogger) forgetAllBut(keep []raft.Server) {
+	for id := range w.silenceLogs {
 		if !slices.ContainsFunc(keep, func(s raft.Server) bool { return s.ID == id }) {
-			w.CellHistory.ended(Silent, transport.NodeID(id))
-			delete(w.silent, id)
+			w.CellHistory.endOpenEvent(Silent, transport.NodeID(id))
+			delete(w.silenceLogs, id)
 		}
 	}
 }
 
-// logSilence takes note that a member answered last d ago.
-func (w *memberWatch) logSilence(server raft.ServerID, now time.Time, d time.Duration, tolerated int) {
-	if w.silent[server] == nil {
-		w.silent[server] = new(notice.State)
+// logSilence logs when a member falls silent or answers again. d is the time since its last answer.
+func (w *memberLogger) logSilence(server raft.ServerID, now time.Time, d time.Duration, tolerated int) {
+	if w.silenceLogs[server] == nil {
+		w.silenceLogs[server] = new(notice.State)
 	}
-	state, id := w.silent[server], transport.NodeID(server)
-	if d < max(silentAfter, w.transport.Silence()) {
-		w.CellHistory.ended(Silent, id)
+	state, id := w.silenceLogs[server], transport.NodeID(server)
+	if d < max(logSilenceAfter, w.transport.Silence()) {
+		w.CellHistory.endOpenEvent(Silent, id)
 		if state.Ends() {
 			w.log.Info("member answers", "member", id, "tolerated", tolerated)
 		}
 		return
 	}
-	w.CellHistory.lasts(Event{Kind: Silent, Who: id}, d)
+	w.CellHistory.beginOpenEvent(Event{Kind: Silent, Who: id}, d)
 	if !state.Lasts(now, d) {
 		return
 	}
-	attrs := []any{"member", id, "since", round(d), "tolerated", tolerated}
+	attrs := []any{"member", id, "since", roundForLog(d), "tolerated", tolerated}
 	if err := w.transport.Trouble(server); err != nil {
 		attrs = append(attrs, "cause", err.Error())
 	}
@@ -95,7 +98,7 @@ func (w *memberWatch) logSilence(server raft.ServerID, now time.Time, d time.Dur
 }
 
 // logChanges logs how two lists of members differ.
-func (w *memberWatch) logChanges(before, after []raft.Server, tolerated int) {
+func (w *memberLogger) logChanges(before, after []raft.Server, tolerated int) {
 	gone := make(map[string]raft.Server, len(before))
 	for _, s := range before {
 		gone[transport.NodeID(s.ID)] = s
@@ -104,10 +107,10 @@ func (w *memberWatch) logChanges(before, after []raft.Server, tolerated int) {
 		id := transport.NodeID(s.ID)
 		old, known := gone[id]
 		delete(gone, id)
-		switch f := w.fresh[id]; {
-		case !known && f != nil && f.by != "": // its old disk went at an earlier check
-			w.log.Info("member replaced", "member", id, "by", f.by)
-			delete(w.fresh, id)
+		switch f := w.freshNodes[id]; {
+		case !known && f != nil && f.replacedBy != "": // An earlier check saw the old disk leave.
+			w.log.Info("member replaced", "member", id, "by", f.replacedBy)
+			delete(w.freshNodes, id)
 		case !known:
 			w.log.Info("member taken in", "member", id, "addr", string(s.Address))
 		case old.ID != s.ID:
@@ -123,37 +126,40 @@ func (w *memberWatch) logChanges(before, after []raft.Server, tolerated int) {
 		}
 	}
 	for id, old := range gone {
-		if f := w.fresh[id]; f != nil {
-			f.by = w.replacedBy(old.ID)
+		if f := w.freshNodes[id]; f != nil {
+			f.replacedBy = w.replacedBy(old.ID)
 		} else {
 			w.log.Info("member removed", "member", id, "tolerated", tolerated)
 		}
 	}
 }
 
-// replacedBy says who replaced a disk. The cell does so by itself when the disk was silent for AutoReplace. It does so sooner only
-// if an operator asks, or if members have no disks and the process was restarted.
-func (w *memberWatch) replacedBy(old raft.ServerID) string {
-	if after := w.c.AutoReplace; after > 0 && w.silent[old] != nil && w.silent[old].For() >= after-2*checkEvery {
+// replacedBy returns the cause of a disk's replacement, for the log. The cell replaces a disk by
+// itself when the disk was silent for AutoReplace. It does so sooner only if an operator asks, or
+// if members have no disks and the process was restarted.
+func (w *memberLogger) replacedBy(old raft.ServerID) string {
+	after, silence := w.config.AutoReplace, w.silenceLogs[old]
+	if after > 0 && silence != nil && silence.For() >= after-2*checkInterval {
 		return "AutoReplace"
 	}
-	if w.c.Diskless {
+	if w.config.Diskless {
 		return "restart"
 	}
 	return "operator"
 }
 
-// logFresh logs which fresh nodes ask for the place of a member, and what they wait for.
-func (w *memberWatch) logFresh(now time.Time) {
-	for _, asks := range w.node.Fresh() {
-		if w.fresh[asks.ID] == nil {
-			w.fresh[asks.ID] = &freshNode{since: now}
+// logFreshNodes logs which nodes with empty disks ask to replace a member, and what they wait for.
+func (w *memberLogger) logFreshNodes(now time.Time) {
+	for _, fresh := range w.node.Fresh() {
+		if w.freshNodes[fresh.ID] == nil {
+			w.freshNodes[fresh.ID] = &freshNode{firstSeen: now}
 		}
-		f := w.fresh[asks.ID]
-		f.seen = now
-		if f.by == "" && f.waits.Lasts(now, now.Sub(f.since)) {
-			w.log.Info("fresh node waits", "member", asks.ID, "addr", asks.Addr, "cause", asks.Waits)
+		f := w.freshNodes[fresh.ID]
+		f.lastSeen = now
+		if f.replacedBy == "" && f.waitLog.Lasts(now, now.Sub(f.firstSeen)) {
+			w.log.Info("fresh node waits", "member", fresh.ID, "addr", fresh.Addr, "cause", fresh.Waits)
 		}
 	}
-	maps.DeleteFunc(w.fresh, func(_ string, f *freshNode) bool { return now.Sub(f.seen) > time.Minute }) // it has given up
+	// A node that has not asked for a minute has given up.
+	maps.DeleteFunc(w.freshNodes, func(_ string, f *freshNode) bool { return now.Sub(f.lastSeen) > time.Minute })
 }

@@ -1,14 +1,16 @@
-// Package monitor tells people what happens in a member's cell. It writes the log lines about leaders, silent members and expired
-// sessions, and keeps the figures behind Status, Metrics and Overview. Nothing in the protocol depends on it.
+// Package monitor tells people what happens in a member's cell. It writes the log lines about
+// leaders, silent members and expired sessions, and keeps the figures behind Status, Metrics and
+// Overview. Nothing in the protocol depends on it.
 //
-//	leader, members, witness  who leads the cell; who is silent, came or went; whether the witness answers
+//	leader, members, witness  the cell leader; silent, new and removed members; the witness
 //	sessions                  sessions that expired, and elections that were won
-//	locks, revisions          who holds what, and for how long
+//	locks, revisions          the holders of locks, and how long they have held them
 //	history                   the events of the last hour
-//	queue, raftlogger         the way of all log lines, raft's too, to the program's logger
+//	queue, raftlogger         the path of all log lines, raft's too, to the program's logger
 //
-// A [Monitor] is the [member.Listener] of its node. It handles each event at once, in the caller's goroutine, and waits for nothing:
-// a log line only goes into the [Queue]. Silence causes no event, so [Monitor.Run] also looks at the member once a second.
+// A [Monitor] is the [member.Listener] of its node. It handles each event at once, in the caller's
+// goroutine, and waits for nothing: a log line only goes into the [Queue]. Silence causes no event,
+// so [Monitor.Run] also checks the member once a second.
 package monitor
 
 import (
@@ -38,61 +40,68 @@ type Config struct {
 	Missing func() error
 }
 
-// Monitor watches one member, and remembers nothing from before its start. Its methods are safe for concurrent use.
+// Monitor watches one member, and remembers nothing from before its start. Its methods are safe for
+// concurrent use.
 type Monitor struct {
-	Began         time.Time
-	CellHistory   History       // cell leaders and silent members
-	LockHistory   History       // elections and expired sessions: apart, so that many of them push out nothing about the cell
-	Writes        meter.Minutes // while the node led the cell
-	LeaderChanges meter.Total   // without the first leader that the node saw
-	Expired       meter.Total   // sessions whose lease ran out after the node had caught up with the cell
-	Crashed       meter.Total   // the same for sessions whose process was proved to have ended
-	Overloaded    meter.Total   // calls that were refused because of a queue, or a limit on what runs at once
-	NoSpace       meter.Total   // calls that were refused because of a limit on what is stored
+	Began       time.Time
+	CellHistory History // changes of the cell leader, and silent members
+	// LockHistory has elections and ended sessions. It is separate from CellHistory, so that many
+	// lock events push out no event about the cell.
+	LockHistory   History
+	Writes        meter.Minutes // the writes that the node committed as cell leader
+	LeaderChanges meter.Total   // the first leader that the node saw does not count
+	Expired       meter.Total   // sessions that expired while the node was caught up with the cell
+	Crashed       meter.Total   // like Expired, for sessions whose process was proved to have ended
+	Overloaded    meter.Total   // calls refused because a queue was full or too many calls ran
+	NoSpace       meter.Total   // calls refused because of a limit on stored data
 
-	c         Config
-	log       *slog.Logger // without the limit of c.Logger, for lines that have a limit of their own
-	node      *member.Node
-	transport *transport.Transport
-	leader    leaderState
-	revisions revisionTimes
-	surveys   surveys
-	backup    atomic.Pointer[time.Time]
+	config     Config
+	log        *slog.Logger // not rate-limited, for lines that have their own limit
+	node       *member.Node
+	transport  *transport.Transport
+	leader     leaderState
+	revisions  revisionTimes
+	surveys    surveyLimiter
+	lastBackup atomic.Pointer[time.Time]
 }
 
-// checkEvery is the time between two looks at the member.
-const checkEvery = time.Second
+// checkInterval is the time between two checks of the leader, the members and the witness.
+const checkInterval = time.Second
 
 // New makes a Monitor. Connect must follow before the member runs.
 func New(c Config) *Monitor {
 	return &Monitor{
-		Began: time.Now(), CellHistory: History{most: 64}, LockHistory: History{most: 192},
-		c: c, log: notice.Unlimited(c.Logger), surveys: surveys{turn: make(chan struct{}, 1)},
+		Began:       time.Now(),
+		CellHistory: History{maxEvents: 64},
+		LockHistory: History{maxEvents: 192},
+		config:      c,
+		log:         notice.Unlimited(c.Logger),
+		surveys:     surveyLimiter{running: make(chan struct{}, 1)},
 	}
 }
 
 // Connect gives the Monitor the member that it watches, and that member's transport.
 func (m *Monitor) Connect(n *member.Node, t *transport.Transport) { m.node, m.transport = n, t }
 
-// Run looks at the running member until the node stops.
+// Run checks the member periodically until the node stops.
 func (m *Monitor) Run() {
-	began, members, witness := time.Now(), memberWatch{Monitor: m}, witnessWatch{Monitor: m}
-	tick := time.NewTicker(pace.Together(checkEvery))
+	began, members, witness := time.Now(), memberLogger{Monitor: m}, witnessLogger{Monitor: m}
+	tick := time.NewTicker(pace.Together(checkInterval))
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
-			tick.Reset(pace.Together(checkEvery))
+			tick.Reset(pace.Together(checkInterval))
 		case <-m.node.Life().Done():
 			return
 		}
-		// A node that catches up reaches revisions late, and must not take them for new ones.
-		if age, err := m.node.Age(); err == nil && age < currentAge {
-			m.revisions.add(m.node.Root().Revision(), m.c.Clock.Boot())
+		// A node that is catching up reaches old revisions late, and must not record them as new.
+		if age, err := m.node.Age(); err == nil && age < maxCurrentAge {
+			m.revisions.addSample(m.node.Root().Revision(), m.config.Clock.Boot())
 		}
 		m.checkLeader(began)
-		members.check()
-		witness.check()
+		members.checkMembers()
+		witness.checkWitness()
 	}
 }
 
@@ -112,19 +121,18 @@ func (m *Monitor) Failed(err error) {
 // BackedUp notes that the node has just delivered a whole backup.
 func (m *Monitor) BackedUp() {
 	now := time.Now()
-	m.backup.Store(&now)
+	m.lastBackup.Store(&now)
 }
 
 // LastBackup returns when the node last delivered a whole backup, or zero.
 func (m *Monitor) LastBackup() time.Time {
-	if at := m.backup.Load(); at != nil {
+	if at := m.lastBackup.Load(); at != nil {
 		return *at
 	}
 	return time.Time{}
 }
 
-// round rounds a duration for a log line.
-func round(d time.Duration) time.Duration {
+func roundForLog(d time.Duration) time.Duration {
 	switch {
 	case d < time.Second:
 		return d.Round(time.Millisecond)

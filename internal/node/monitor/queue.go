@@ -11,59 +11,60 @@ import (
 )
 
 const (
-	queueLines = 1000
-	levelEvery = time.Second
+	maxQueuedLines     = 1000
+	levelCheckInterval = time.Second
 )
 
-// Queue passes lines to the program's handler in a goroutine of its own, so that whoever writes a line never waits for the
-// program's code. A handler may hang: it may write to a disk or a network that does not answer. Leases must be kept all the same,
-// and contexts must end in time.
+// Queue passes log lines to the program's handler in a goroutine of its own, so that the writer of
+// a line never waits for the program's code. A handler may hang, for example on a disk or a network
+// that does not answer. Even then, leases must be renewed and contexts must end in time.
 //
-// It holds 1,000 lines at most. What comes while it is full is dropped, and a line tells how much that was. The goroutine lives
-// only while there are lines, and [Queue.Flush] waits for it.
+// The Queue holds at most 1,000 lines. While it is full, it drops new lines, and later logs their
+// number. The goroutine lives only while there are lines, and [Queue.Flush] waits for it.
 type Queue struct {
-	to        slog.Handler
-	debug     atomic.Bool  // the handler takes lines below INFO
-	debugAsks atomic.Int64 // UnixNano from which on it may be asked again
-	stopped   atomic.Bool  // the handler is not called any more
+	handler        slog.Handler
+	debugEnabled   atomic.Bool  // the handler takes lines below INFO
+	nextLevelCheck atomic.Int64 // when to ask the handler for its level again, in UnixNano
+	stopped        atomic.Bool  // the handler is not called any more
 
 	mu struct {
 		sync.Mutex
-		lines   []line
+		lines   []logLine
 		dropped int
-		idle    chan struct{} // closed when the goroutine ends; nil = there is none
+		idle    chan struct{} // closed when the writing goroutine ends; nil if none runs
 	}
 }
 
-type line struct {
-	ctx    context.Context
-	to     func() slog.Handler
-	record slog.Record
+type logLine struct {
+	ctx     context.Context
+	handler func() slog.Handler
+	record  slog.Record
 }
 
-// NewLogger returns the logger that a Node or a dialled Client uses in the place of the program's log, and the queue between the two.
-// The logger limits repeated lines; see notice.Limit.
+// NewLogger returns the logger that a Node or a dialled Client uses instead of the program's
+// logger, and the queue between the two. The returned logger limits repeated lines; see
+// notice.Limit.
 func NewLogger(log *slog.Logger) (*Queue, *slog.Logger) {
 	q, log := newQueue(log)
 	return q, notice.NewLimit(log)
 }
 
 func newQueue(log *slog.Logger) (*Queue, *slog.Logger) {
-	q := &Queue{to: log.Handler()}
-	if q.to == slog.DiscardHandler {
-		return q, log // no line needs a queue to get lost
+	q := &Queue{handler: log.Handler()}
+	if q.handler == slog.DiscardHandler {
+		return q, log // Lines that are discarded need no queue.
 	}
-	q.ask()
-	return q, slog.New(queued{q, func() slog.Handler { return q.to }})
+	q.refreshLevel()
+	return q, slog.New(queueHandler{q, func() slog.Handler { return q.handler }})
 }
 
-// ask asks the handler whether it takes lines below INFO.
-func (q *Queue) ask() {
+// refreshLevel asks the program's handler whether it takes lines below INFO, and caches the answer.
+func (q *Queue) refreshLevel() {
 	if q.stopped.Load() {
 		return
 	}
-	q.debug.Store(q.to.Enabled(context.Background(), slog.LevelDebug))
-	q.debugAsks.Store(time.Now().Add(levelEvery).UnixNano())
+	q.debugEnabled.Store(q.handler.Enabled(context.Background(), slog.LevelDebug))
+	q.nextLevelCheck.Store(time.Now().Add(levelCheckInterval).UnixNano())
 }
 
 // Flush waits until all lines have been written, but not longer than d.
@@ -82,35 +83,37 @@ func (q *Queue) Flush(d time.Duration) {
 	}
 }
 
-// Stop waits up to d for all lines to be written, and drops those that are left or come later. Then it
-// waits up to d again for a call of the handler that has begun.
+// Stop waits up to d for all lines to be written, and drops those that are left or come later. Then
+// it waits up to d again for a call of the handler that has begun.
 func (q *Queue) Stop(d time.Duration) {
 	q.Flush(d)
 	q.stopped.Store(true)
 	q.Flush(d)
 }
 
-// put adds a line, unless the queue is full. Without a line it only has the handler asked for its level.
-func (q *Queue) put(l *line) {
+// enqueue adds a line unless the queue is full, and starts the writing goroutine if necessary. If l
+// is nil, it only starts the goroutine, which then refreshes the cached level.
+func (q *Queue) enqueue(l *logLine) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch {
 	case l == nil:
-	case len(q.mu.lines) == queueLines:
+	case len(q.mu.lines) == maxQueuedLines:
 		q.mu.dropped++
 	default:
 		q.mu.lines = append(q.mu.lines, *l)
 	}
 	if q.mu.idle == nil {
 		q.mu.idle = make(chan struct{})
-		go q.write(q.mu.idle)
+		go q.writeLines(q.mu.idle)
 	}
 }
 
-// write is the goroutine. It ends when nothing is left to be written.
-func (q *Queue) write(idle chan struct{}) {
+// writeLines is the queue's goroutine. It passes lines to the handler, and ends when the queue is
+// empty.
+func (q *Queue) writeLines(idle chan struct{}) {
 	defer close(idle)
-	q.ask()
+	q.refreshLevel()
 	for {
 		q.mu.Lock()
 		lines, dropped := q.mu.lines, q.mu.dropped
@@ -125,45 +128,47 @@ func (q *Queue) write(idle chan struct{}) {
 			if q.stopped.Load() {
 				break
 			}
-			if to := l.to(); to.Enabled(l.ctx, l.record.Level) {
-				_ = to.Handle(l.ctx, l.record) // as log/slog does
+			if to := l.handler(); to.Enabled(l.ctx, l.record.Level) {
+				_ = to.Handle(l.ctx, l.record) // log/slog ignores this error too.
 			}
 		}
 		if dropped > 0 && !q.stopped.Load() {
-			slog.New(q.to).Warn("the logger was too slow, and lines were dropped", "lines", dropped)
+			slog.New(q.handler).Warn("the logger was too slow, and lines were dropped", "lines", dropped)
 		}
 	}
 }
 
-// queued is the handler that fills a queue. to gives the program's handler with the attributes and groups of this one; only the
-// queue's goroutine calls it.
-type queued struct {
-	q  *Queue
-	to func() slog.Handler
+// queueHandler is the slog.Handler that puts lines into a Queue. Its field handler returns the
+// program's handler with the same attributes and groups. Only the queue's goroutine calls that
+// function.
+type queueHandler struct {
+	queue   *Queue
+	handler func() slog.Handler
 }
 
-// Enabled answers without the program's handler, which is asked for its level once in a second at most. What is at least INFO is
-// judged when it is written.
-func (h queued) Enabled(_ context.Context, level slog.Level) bool {
+// Enabled answers without calling the program's handler. Below INFO it uses the cached level, which
+// is refreshed at most once a second. Lines of INFO and above are filtered when they are written.
+func (h queueHandler) Enabled(_ context.Context, level slog.Level) bool {
 	if level >= slog.LevelInfo {
 		return true
 	}
 	now := time.Now().UnixNano()
-	if next := h.q.debugAsks.Load(); now >= next && h.q.debugAsks.CompareAndSwap(next, now+int64(levelEvery)) {
-		h.q.put(nil)
+	next := h.queue.nextLevelCheck.Load()
+	if now >= next && h.queue.nextLevelCheck.CompareAndSwap(next, now+int64(levelCheckInterval)) {
+		h.queue.enqueue(nil)
 	}
-	return h.q.debug.Load()
+	return h.queue.debugEnabled.Load()
 }
 
-func (h queued) Handle(ctx context.Context, r slog.Record) error {
-	h.q.put(&line{ctx, h.to, r.Clone()})
+func (h queueHandler) Handle(ctx context.Context, r slog.Record) error {
+	h.queue.enqueue(&logLine{ctx, h.handler, r.Clone()})
 	return nil
 }
 
-func (h queued) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return queued{h.q, sync.OnceValue(func() slog.Handler { return h.to().WithAttrs(attrs) })}
+func (h queueHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return queueHandler{h.queue, sync.OnceValue(func() slog.Handler { return h.handler().WithAttrs(attrs) })}
 }
 
-func (h queued) WithGroup(name string) slog.Handler {
-	return queued{h.q, sync.OnceValue(func() slog.Handler { return h.to().WithGroup(name) })}
+func (h queueHandler) WithGroup(name string) slog.Handler {
+	return queueHandler{h.queue, sync.OnceValue(func() slog.Handler { return h.handler().WithGroup(name) })}
 }

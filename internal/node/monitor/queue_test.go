@@ -56,7 +56,8 @@ func (h slowHandler) WithGroup(name string) slog.Handler {
 	return h
 }
 
-// Whoever writes lines goes on while the handler hangs. Afterwards the first 1,000 are there, in their order, and the number of the others.
+// Whoever writes lines goes on while the handler hangs. Afterwards the first 1,000 are there, in
+// their order, and the number of the others.
 func TestQueueOutlastsHandler(t *testing.T) {
 	h := newSlowHandler()
 	q, log := newQueue(slog.New(h))
@@ -64,7 +65,7 @@ func TestQueueOutlastsHandler(t *testing.T) {
 	log = log.With("node", "a").WithGroup("g")
 	log.Info("first")
 	const more = 5
-	for i := range queueLines + more + 1 { // the goroutine may have taken the first one, or not
+	for i := range maxQueuedLines + more + 1 { // the goroutine may have taken the first one, or not
 		log.Debug("not asked for")
 		log.Info("line", "n", i)
 	}
@@ -72,7 +73,7 @@ func TestQueueOutlastsHandler(t *testing.T) {
 	h.mu.Unlock()
 	q.Flush(time.Minute)
 	lines := strings.Split(strings.TrimSpace(h.out.String()), "\n")
-	if len(lines) < queueLines+1 || lines[0] != `level=INFO msg=first node=a` {
+	if len(lines) < maxQueuedLines+1 || lines[0] != `level=INFO msg=first node=a` {
 		t.Fatalf("%d lines, the first %q", len(lines), lines[0])
 	}
 	var dropped int
@@ -85,8 +86,8 @@ func TestQueueOutlastsHandler(t *testing.T) {
 			t.Fatalf("%q, want %q", l, want)
 		}
 	}
-	if written := len(lines) - 2; written+dropped != queueLines+more+1 {
-		t.Errorf("%d lines written and %d dropped, of %d", written, dropped, queueLines+more+1)
+	if written := len(lines) - 2; written+dropped != maxQueuedLines+more+1 {
+		t.Errorf("%d lines written and %d dropped, of %d", written, dropped, maxQueuedLines+more+1)
 	}
 }
 
@@ -98,7 +99,7 @@ func TestQueueFollowsLevel(t *testing.T) {
 		step := func(level slog.Level, want string) {
 			t.Helper()
 			h.level.Set(level)
-			time.Sleep(levelEvery)
+			time.Sleep(levelCheckInterval)
 			log.Debug("asks")
 			synctest.Wait()
 			h.out.Reset()

@@ -10,10 +10,10 @@ import (
 
 // raftLogger passes raft's lines to the node's logger, with component=raft.
 //
-// Lines keep their level, except that lines below WARN and those in perAttempt become DEBUG. While a member is down, raft writes
-// several of these a second.
+// Lines keep their level, except that lines below WARN and those in perAttemptMessages become
+// DEBUG. While a member is down, raft writes several of these a second.
 type raftLogger struct {
-	hclog.Logger // for what raft does not use
+	hclog.Logger // a null logger, for the methods that raft does not call
 	log          *slog.Logger
 }
 
@@ -22,8 +22,9 @@ func RaftLogger(log *slog.Logger) hclog.Logger {
 	return raftLogger{hclog.NewNullLogger(), log.With("component", "raft")}
 }
 
-// perAttempt has raft's WARN and ERROR lines about single attempts. The Monitor says the same once, of the member or the election.
-var perAttempt = map[string]bool{
+// perAttemptMessages are raft's WARN and ERROR lines about single failed attempts. The Monitor logs
+// the same trouble once for each member or election.
+var perAttemptMessages = map[string]bool{
 	"failed to heartbeat to":                                        true,
 	"failed to contact":                                             true,
 	"failed to contact quorum of nodes, stepping down":              true,
@@ -53,8 +54,8 @@ var perAttempt = map[string]bool{
 	"heartbeat timeout reached, not part of a stable configuration or a non-voter, not triggering a leader election": true,
 }
 
-func (w raftLogger) say(level slog.Level, msg string, args []any) {
-	if level < slog.LevelWarn || perAttempt[msg] {
+func (w raftLogger) logAt(level slog.Level, msg string, args []any) {
+	if level < slog.LevelWarn || perAttemptMessages[msg] {
 		level = slog.LevelDebug
 	}
 	ctx := context.Background()
@@ -70,10 +71,10 @@ func (w raftLogger) say(level slog.Level, msg string, args []any) {
 }
 
 func (w raftLogger) Trace(string, ...any)           {}
-func (w raftLogger) Debug(msg string, args ...any)  { w.say(slog.LevelDebug, msg, args) }
-func (w raftLogger) Info(msg string, args ...any)   { w.say(slog.LevelInfo, msg, args) }
-func (w raftLogger) Warn(msg string, args ...any)   { w.say(slog.LevelWarn, msg, args) }
-func (w raftLogger) Error(msg string, args ...any)  { w.say(slog.LevelError, msg, args) }
+func (w raftLogger) Debug(msg string, args ...any)  { w.logAt(slog.LevelDebug, msg, args) }
+func (w raftLogger) Info(msg string, args ...any)   { w.logAt(slog.LevelInfo, msg, args) }
+func (w raftLogger) Warn(msg string, args ...any)   { w.logAt(slog.LevelWarn, msg, args) }
+func (w raftLogger) Error(msg string, args ...any)  { w.logAt(slog.LevelError, msg, args) }
 func (w raftLogger) With(args ...any) hclog.Logger  { return raftLogger{w.Logger, w.log.With(args...)} }
 func (w raftLogger) Named(string) hclog.Logger      { return w }
 func (w raftLogger) ResetNamed(string) hclog.Logger { return w }

@@ -6,12 +6,13 @@ import (
 	"time"
 )
 
-// Goal: whatever is forgotten, revisionTimes says of each revision about when it was reached, or that it may be longer ago. Method: two
-// weeks in which the cell is now busy, now idle, and the node is away at times.
+// Goal: whatever is forgotten, revisionTimes says of each revision about when it was reached, or
+// that it may be longer ago. Method: two weeks in which the cell is now busy, now idle, and the
+// node is away at times.
 func TestRevisionTimes(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var c revisionTimes
-	if ago, atLeast := c.since(5, time.Hour); ago != 0 || !atLeast {
+	if ago, atLeast := c.ageOf(5, time.Hour); ago != 0 || !atLeast {
 		t.Errorf("without a note: %v, %v", ago, atLeast)
 	}
 	reached := []time.Duration{0} // by revision
@@ -29,16 +30,16 @@ func TestRevisionTimes(t *testing.T) {
 			reached = append(reached, now)
 		}
 		if !away {
-			c.add(uint64(len(reached)), now)
+			c.addSample(uint64(len(reached)), now)
 		}
 	}
-	if n := len(c.notes); n > notesMost {
+	if n := len(c.samples); n > maxSamples {
 		t.Errorf("%d notes", n)
 	}
 	exact := 0
 	for revision := 2; revision <= len(reached); revision++ {
 		real := now - reached[revision-1]
-		ago, atLeast := c.since(uint64(revision), now)
+		ago, atLeast := c.ageOf(uint64(revision), now)
 		if ago > real+time.Second || !atLeast && ago < real-max(real/4, time.Minute) {
 			t.Fatalf("revision %d was reached %v ago, not %v (at least: %v)", revision, real, ago, atLeast)
 		}

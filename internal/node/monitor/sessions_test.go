@@ -32,7 +32,8 @@ func (b *batches) apply(commands ...command.Command) member.Batch {
 	return member.Batch{Before: before, After: after, Events: events, Current: true, Leads: true}
 }
 
-// Of many sessions that expire at once, a few get a line with a few of their locks, and the others are counted. Only the leader logs.
+// Of many sessions that expire at once, a few get a line with a few of their locks, and the others
+// are counted. Only the leader logs.
 func TestManySessionsExpire(t *testing.T) {
 	b := batches{t: t, machine: state.NewMachine(state.New("test", 1))}
 	for id := uint64(1); id <= 9; id++ {
@@ -64,7 +65,7 @@ level=WARN msg="sessions expired" more=2
 		t.Errorf("the log has\n%swant\n%s", got, want)
 	}
 	past := m.LockHistory.LastHour()
-	if len(past) != minuteMost || past[0].Who != "s1" || past[0].Path != "/e" || past[0].Locks != 5 || past[minuteMost-1].More != 7-minuteMost {
+	if len(past) != maxEventsPerMinute || past[0].Who != "s1" || past[0].Path != "/e" || past[0].Locks != 5 || past[maxEventsPerMinute-1].More != 7-maxEventsPerMinute {
 		t.Errorf("the history has %+v", past)
 	}
 	batch.Leads = false

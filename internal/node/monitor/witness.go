@@ -13,31 +13,33 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-var errWitnessLate = errors.New("it gets its vote when both nodes are there and have everything")
+var errWitnessNotVotingYet = errors.New("it gets its vote when both nodes are there and have everything")
 
-// Witness is what this node knows of the cell's witness: whether it has a vote, what the register said, and what is wrong with it.
+// Witness returns what this node knows of the cell's witness: whether it has a vote, what the
+// register said, and what is wrong with the witness.
 func (m *Monitor) Witness() (votes bool, v witness.View, trouble error) {
 	id, others := witness.In(m.node.Servers(), m.node.Server())
-	if m.c.Witness == nil {
+	if m.config.Witness == nil {
 		if id != "" {
 			trouble = witness.ErrNoRegister
 		}
 		return id != "", v, trouble
 	}
-	v = m.c.Witness.View()
+	v = m.config.Witness.View()
 	switch {
 	case id != "" || v.Err != nil && len(others) == 1:
 		trouble = v.Err
-	case len(others) != 1: // the cell needs none
+	case len(others) != 1: // Only a cell of two nodes needs a witness.
 	case m.node.Root().Level() < level.Witness:
 		trouble = errors.New("it gets its vote when both nodes have this release")
 	default:
-		trouble = errWitnessLate
+		trouble = errWitnessNotVotingYet
 	}
 	return id != "", v, trouble
 }
 
-// WitnessObstacle says what a node without a leader waits for in a cell with a witness, nil if that is not known.
+// WitnessObstacle returns the reason why a cell with a witness has no leader, or nil if this node
+// knows no reason.
 func (m *Monitor) WitnessObstacle() error {
 	if leader, _ := m.node.Leader(); leader != "" {
 		return nil
@@ -47,68 +49,77 @@ func (m *Monitor) WitnessObstacle() error {
 	case !votes:
 		return nil
 	case alone != "" && alone != m.node.Server():
-		return fmt.Errorf("%s alone has the newest writes, since %s: start it. Only if its disk is lost for good, recover this node without them (chubby recover)",
+		return fmt.Errorf("%s alone has the newest writes, since %s: start it. "+
+			"Only if its disk is lost for good, recover this node without them (chubby recover)",
 			transport.NodeID(alone), v.Since.UTC().Format(time.DateTime+" UTC"))
-	case trouble != nil && m.c.Witness != nil:
+	case trouble != nil && m.config.Witness != nil:
 		return fmt.Errorf("the witness does not help: %w", trouble)
 	}
 	return trouble
 }
 
 const (
-	registerSilence = time.Minute    // for how long a register must fail before that is worth a line: both nodes need it for nothing
-	registerAgain   = 12 * time.Hour // until it is worth another one
+	// logRegisterFailureAfter is how long the witness's register must fail before that is logged.
+	// It is long because the cell does not need the register while both nodes run.
+	logRegisterFailureAfter = time.Minute
+	// registerLogInterval is the time after which a lasting failure of the register is logged
+	// again.
+	registerLogInterval = 12 * time.Hour
 )
 
-// witnessWatch logs what happens to the witness. It belongs to the goroutine of Run.
-type witnessWatch struct {
+// witnessLogger logs changes of the witness. Only the goroutine of Run uses a witnessLogger.
+type witnessLogger struct {
 	*Monitor
-	last    raft.ServerID // the last witness that had a vote
-	looked  bool
-	alone   notice.State
-	silent  notice.State
-	told    time.Time // when its silence was logged last
-	setBack time.Time
+	lastWitness     raft.ServerID // the most recent witness that had a vote
+	checkedBefore   bool
+	aloneLog        notice.State // limits the log lines that say that the leader continues alone
+	silenceLog      notice.State // limits the log lines about a register that does not answer
+	silenceLoggedAt time.Time
+	lastSetBack     time.Time // the time of the last logged rollback of the register
 }
 
-// check logs on the leader that it goes on alone, and on each node whether the register answers.
-func (w *witnessWatch) check() {
-	if w.c.Witness == nil {
+// checkWitness logs on each node whether the register answers. On the leader it also logs a new
+// witness, and that the leader continues without the other node.
+func (w *witnessLogger) checkWitness() {
+	if w.config.Witness == nil {
 		return
 	}
 	id, others := witness.In(w.node.Servers(), w.node.Server())
-	v, now := w.c.Witness.View(), time.Now()
-	if v.SetBack.After(w.setBack) {
-		w.setBack = v.SetBack
+	v, now := w.config.Witness.View(), time.Now()
+	if v.SetBack.After(w.lastSetBack) {
+		w.lastSetBack = v.SetBack
 		w.log.Error("witness set back", "cause", witness.ErrSetBack.Error())
 	}
 	if w.node.Leads() {
 		switch {
-		case id == "" || id == w.last || !w.looked:
-		case w.last == "":
+		case id == "" || id == w.lastWitness || !w.checkedBefore:
+		case w.lastWitness == "":
 			w.log.Info("witness votes")
 		default:
 			w.log.Info("new witness")
 		}
-		if v.Alone() == w.node.Server() && len(others) == 1 && now.Sub(v.Since) >= silentAfter && w.alone.Lasts(now, silentAfter) {
+		alone := v.Alone() == w.node.Server() && len(others) == 1
+		if alone && now.Sub(v.Since) >= logSilenceAfter && w.aloneLog.Lasts(now, logSilenceAfter) {
 			other := transport.NodeID(others[0])
-			w.log.Warn("goes on alone", "without", other, "cure", "start "+other+", and keep the disk of this node: nobody else has the newest writes")
+			w.log.Warn("goes on alone", "without", other,
+				"cure", "start "+other+", and keep the disk of this node: nobody else has the newest writes")
 		}
 	}
 	if id != "" {
-		w.last = id
+		w.lastWitness = id
 	}
-	w.looked = true
-	if v.Alone() == "" && w.alone.Ends() {
+	w.checkedBefore = true
+	if v.Alone() == "" && w.aloneLog.Ends() {
 		w.log.Info("both nodes have everything again")
 	}
 	switch since := now.Sub(v.Failing); {
 	case v.Err == nil:
-		if w.silent.Ends() {
+		if w.silenceLog.Ends() {
 			w.log.Info("witness answers")
 		}
-	case since >= registerSilence && (w.silent.Lasts(now, silentAfter) || now.Sub(w.told) >= registerAgain):
-		w.told = now
-		w.log.Warn("witness silent", "since", round(since), "cause", v.Err.Error())
+	case since >= logRegisterFailureAfter &&
+		(w.silenceLog.Lasts(now, logSilenceAfter) || now.Sub(w.silenceLoggedAt) >= registerLogInterval):
+		w.silenceLoggedAt = now
+		w.log.Warn("witness silent", "since", roundForLog(since), "cause", v.Err.Error())
 	}
 }

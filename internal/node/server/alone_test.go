@@ -25,7 +25,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// alone is a member that is a whole cell, without a log or a disk: a command is executed when it comes.
+// alone is a member that is a whole cell, without a log or a disk: a command is executed when it
+// comes.
 type alone struct {
 	Member // nil: the rest is not asked for here
 	*life.Group
@@ -104,7 +105,7 @@ func (a *alone) Renew(_ context.Context, k *wire.KeepAlive) ([]byte, error) {
 }
 
 // conn is the member's side of the only client's stream.
-func (a *alone) conn() (c *conn) {
+func (a *alone) conn() (c *clientConn) {
 	a.clients.mu.RLock()
 	defer a.clients.mu.RUnlock()
 	for c = range a.clients.mu.conns {
@@ -195,7 +196,7 @@ func (v *visitor) open(t *testing.T) uint64 {
 
 func (v *visitor) do(t *testing.T, c command.Command) command.Result {
 	t.Helper()
-	c.Principal, c.AckedBelow = anonymous, 1
+	c.Principal, c.AckedBelow = anonymousPrincipal, 1
 	b, err := v.Call(t.Context(), wire.KindPropose, command.Append(nil, &c))
 	if err != nil {
 		t.Fatal(err)

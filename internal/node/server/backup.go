@@ -11,29 +11,31 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-const maxBackupPart = 1 << 20 // bytes
+const maxBackupPartBytes = 1 << 20
 
-// backup answers with the first or the next part of a backup.
-func (c *conn) backup(ctx context.Context, call wire.BackupCall) ([]byte, error) {
-	if err := c.wantOperator("take backups"); err != nil {
+// serveBackup answers with the first or the next part of a backup.
+func (c *clientConn) serveBackup(ctx context.Context, call wire.BackupCall) ([]byte, error) {
+	if err := c.requireOperator("take backups"); err != nil {
 		return nil, err
 	}
 	if call.At == 0 {
-		return c.cursors.begin(ctx, backupCursors, call.Number, &backupSource{conn: c, most: call.Most})
+		source := &backupSource{conn: c, firstPartBytes: call.Most}
+		return c.cursors.openCursor(ctx, backupCursors, call.Number, source)
 	}
-	return c.cursors.next(ctx, backupCursors, partCall{number: call.Number, most: call.Most, at: call.At})
+	return c.cursors.nextPart(ctx, backupCursors, partCall{cursorNumber: call.Number, maxSize: call.Most, offset: call.At})
 }
 
-// backupSource writes a backup while the client reads it. So the member keeps only one part, and the state, which does not change.
+// backupSource writes a backup while the client reads it. So the member keeps only one part in
+// memory, besides the immutable state.
 type backupSource struct {
-	conn *conn
-	most uint32 // bytes of the first part
-	at   uint64 // bytes that the client has been given
-	r    *io.PipeReader
-	stop func() bool // withdraws the function that closes r when the node stops
+	conn            *clientConn
+	firstPartBytes  uint32
+	sentBytes       uint64 // bytes of the backup that were sent to the client
+	reader          *io.PipeReader
+	cancelAutoClose func() bool // cancels the callback that closes reader when the node stops
 }
 
-func (s *backupSource) first(ctx context.Context) (part []byte, more bool, err error) {
+func (s *backupSource) firstPart(ctx context.Context) (part []byte, more bool, err error) {
 	node := s.conn.node
 	ctx, cancel := context.WithTimeout(ctx, wire.AnswerTime)
 	defer cancel()
@@ -41,29 +43,35 @@ func (s *backupSource) first(ctx context.Context) (part []byte, more bool, err e
 	if err != nil {
 		return nil, false, err
 	}
-	// The command checks a backup before it keeps it, so a form that it cannot read is no backup.
-	root, err = root.AtLevel(s.conn.level)
+	// The client verifies a backup before it keeps it, so the backup must have a format that the
+	// client can read.
+	root, err = root.AtLevel(s.conn.featureLevel)
 	if err != nil {
-		return nil, false, fmt.Errorf("%w: this client has an older release, and could not read the backup: %w; upgrade the client",
+		return nil, false, fmt.Errorf("%w: this client has an older release, and could not read the backup: %w; "+
+			"upgrade the client",
 			fault.ErrConflict, err)
 	}
 	r, w := io.Pipe()
 	if !node.TryGo(func() { _ = w.CloseWithError(epoch.Write(node.Life(), w, root)) }) {
 		return nil, false, node.StopCause()
 	}
-	// A node that stops waits for the writer, and closes the streams of its clients only afterwards.
-	s.r, s.stop = r, context.AfterFunc(node.Life(), func() { _ = r.CloseWithError(fault.ErrClosed) })
-	return s.next(ctx, partCall{most: s.most})
+	// A node that stops waits for the writer, and closes the streams of its clients only
+	// afterwards.
+	s.reader = r
+	s.cancelAutoClose = context.AfterFunc(node.Life(), func() { _ = r.CloseWithError(fault.ErrClosed) })
+	return s.nextPart(ctx, partCall{maxSize: s.firstPartBytes})
 }
 
-func (s *backupSource) next(_ context.Context, call partCall) (part []byte, more bool, err error) {
-	if s.at != call.at {
-		return nil, false, fmt.Errorf("%w: %d bytes of the backup were sent, and %d have come", fault.ErrBadOptions, s.at, call.at)
+func (s *backupSource) nextPart(_ context.Context, call partCall) (part []byte, more bool, err error) {
+	if s.sentBytes != call.offset {
+		return nil, false, fmt.Errorf("%w: %d bytes of the backup were sent, and %d have come",
+			fault.ErrBadOptions, s.sentBytes, call.offset)
 	}
-	data := make([]byte, min(call.most, maxBackupPart))
-	n, err := io.ReadFull(s.r, data)
-	s.at += uint64(n)
-	switch more = err == nil; {
+	data := make([]byte, min(call.maxSize, maxBackupPartBytes))
+	n, err := io.ReadFull(s.reader, data)
+	s.sentBytes += uint64(n)
+	more = err == nil
+	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		s.conn.clients.BackedUp()
 	case err != nil:
@@ -73,8 +81,8 @@ func (s *backupSource) next(_ context.Context, call partCall) (part []byte, more
 }
 
 func (s *backupSource) close() {
-	if s.r != nil {
-		s.stop()
-		_ = s.r.Close() // which ends the writer
+	if s.reader != nil {
+		s.cancelAutoClose()
+		_ = s.reader.Close() // Closing the pipe ends the goroutine that writes the backup.
 	}
 }

@@ -31,8 +31,9 @@ func (v *visitor) save(t *testing.T, number, at uint64, most uint32) (wire.Backu
 	return p, nil
 }
 
-// The parts of a backup make a whole one, of the moment when it began. Who says that it has something else than it was sent, asks for
-// too many, or for nothing for a while, gets no more of it.
+// The parts of a backup make a whole one, of the moment when it began. Who says that it has
+// something else than it was sent, asks for too many, or for nothing for a while, gets no more of
+// it.
 func TestBackupParts(t *testing.T) {
 	inCell(t, func(t *testing.T, a *alone, visit func() *visitor) {
 		whole := 0
@@ -73,7 +74,7 @@ func TestBackupParts(t *testing.T) {
 		if _, err := v.save(t, 2, 1000, 1000); !errors.Is(err, fault.ErrNotFound) {
 			t.Errorf("a backup that was given up: %v", err)
 		}
-		for number := uint64(3); number < 3+uint64(backupCursors.most); number++ {
+		for number := uint64(3); number < 3+uint64(backupCursors.maxPerStream); number++ {
 			if _, err := v.save(t, number, 0, 1000); err != nil {
 				t.Fatal(err)
 			}
@@ -81,7 +82,7 @@ func TestBackupParts(t *testing.T) {
 		if _, err := v.save(t, 9, 0, 1000); !errors.Is(err, fault.ErrOverloaded) {
 			t.Errorf("one backup more than there may be: %v", err)
 		}
-		time.Sleep(backupCursors.idle + time.Second)
+		time.Sleep(backupCursors.idleTimeout + time.Second)
 		if _, err := v.save(t, 3, 1000, 1000); !errors.Is(err, fault.ErrNotFound) {
 			t.Errorf("a backup after which nobody asked for long: %v", err)
 		}

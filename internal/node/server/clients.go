@@ -17,128 +17,137 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// The way of a dialled client's call through its member:
+// A call of a dialled client takes this path through its member:
 //
-//	transport.Stream       the goroutine of the client's stream
-//	  conn.Call              a goroutine of its own, one of a bounded number
-//	    screen.admits          the command is looked at: a client is not trusted
-//	    member.Node.Propose    as for the node's own callers, but for wire.AnswerTime at most
-//	    member.Node.Query      the same
+//	transport.Stream                 the goroutine of the client's stream
+//	  clientConn.Call                  one goroutine per call; their number is limited
+//	    callChecker.checkRawCommand      checks the command, because clients are not trusted
+//	    member.Node.Propose              as for the node's own callers, but within wire.AnswerTime
+//	    member.Node.Query                also within wire.AnswerTime
 //
-// and of what happens in the cell to the client:
+// An event of the cell takes this path to the client:
 //
-//	chubby.fsm             raft's FSM goroutine
-//	  Clients.Happened       finds the streams of the sessions concerned
-//	    Stream.Push            into their buffers; a stream whose buffer is full is closed
+//	chubby.fsm                       raft's FSM goroutine
+//	  Clients.Happened                 finds the streams that track the event's session
+//	    Stream.Push                      buffers the event; closes a stream whose buffer is full
 
 const (
-	watchBytes  = 64 << 10 // what one answer to a watch gathers
-	maxTellings = 64       // answers to the watches of one client that are encoded at a time
-	maxSessions = 16384    // sessions of which one client is told
-	maxRenewals = 8        // KeepAlives of one client that run at a time; it sends one after the other
-	anonymous   = "client" // the principal of a client without a certificate
+	watchAnswerBytes    = 64 << 10 // an answer to a watch takes no more events above this size
+	maxWatchAnswers     = 64       // watch answers that are encoded for one client at a time
+	maxClientSessions   = 16384    // sessions that one client may track
+	maxClientKeepAlives = 8        // concurrent KeepAlives of one client; correct clients send one
+	anonymousPrincipal  = "client" // the principal of a client without a certificate
 )
 
-var errSessions = fmt.Errorf("%w: %d sessions of one client", fault.ErrOverloaded, maxSessions)
+var errTooManySessions = fmt.Errorf("%w: %d sessions of one client", fault.ErrOverloaded, maxClientSessions)
 
-// Config is what the dialled clients of a node are served by.
+// Config has what a node needs to serve dialled clients.
 type Config struct {
 	Member    Member
-	Cell      string // its name
+	Cell      string // the name of the cell
 	Limits    rule.Limits
 	Heartbeat time.Duration
 	TLS       bool // clients prove their names by certificates
 	Operators []string
-	BackedUp  func() // is told when a client has got a whole backup
+	BackedUp  func() // called when a client has received a whole backup
 }
 
 // Clients are the dialled clients of this node.
 type Clients struct {
 	Config
-	relay relay
-	count atomic.Int64 // sessions that somebody is told of
-	lists *longLists
+	relay        keepAliveRelay
+	trackedCount atomic.Int64 // the number of pairs of a session and a stream that tracks it
+	listQuota    *listQuota
 
 	mu struct {
 		sync.RWMutex
-		conns    map[*conn]struct{}
-		sessions map[uint64][]*conn // whom to tell of a session: more than one while its client moves
+		conns map[*clientConn]struct{}
+		// sessions lists the streams that track each session. A session has more than one stream
+		// while its client reconnects.
+		sessions map[uint64][]*clientConn
 	}
 }
 
-// New serves none so far.
+// New returns a Clients that has no clients yet.
 func New(c Config) *Clients {
-	g := &Clients{Config: c, relay: relay{node: c.Member}, lists: newLongLists()}
-	g.mu.conns = make(map[*conn]struct{})
-	g.mu.sessions = make(map[uint64][]*conn)
+	g := &Clients{Config: c, relay: keepAliveRelay{node: c.Member}, listQuota: newListQuota()}
+	g.mu.conns = make(map[*clientConn]struct{})
+	g.mu.sessions = make(map[uint64][]*clientConn)
 	return g
 }
 
-// conn is one stream of one dialled client.
-type conn struct {
-	clients  *Clients
-	node     Member
-	stream   *transport.Stream
-	screen   screen
-	level    uint32 // its feature level
-	operator bool   // it may change the cell
-	who      string // to whom its long lists count, with those of other streams: the principal, or the host if it proves none
+// clientConn is one stream of one dialled client.
+type clientConn struct {
+	clients      *Clients
+	node         Member
+	stream       *transport.Stream
+	checker      callChecker
+	featureLevel uint32 // the feature level of the client's release
+	isOperator   bool   // the client may manage the cell
+	// quotaKey identifies the client in the listQuota, across all its streams. The key is the
+	// principal, or the host if the client has no certificate.
+	quotaKey string
 
-	attached atomic.Bool     // it has named the cell
-	renewals atomic.Int32    // KeepAlives that run
-	cursors  cursors         // its watches, lists and backups
-	sessions map[uint64]bool // it is told of these; under clients.mu
-	telling  chan struct{}   // cap maxTellings: answers to its watches that are on their way
+	attached          atomic.Bool // the client has named the right cell
+	runningKeepAlives atomic.Int32
+	cursors           cursorTable     // the client's watches, lists and backups
+	trackedSessions   map[uint64]bool // the client gets their events; guarded by clients.mu
+	watchAnswerSlots  chan struct{}   // semaphore for watch answers that are being encoded or sent
 }
 
-var _ transport.ClientHandler = (*conn)(nil)
+var _ transport.ClientHandler = (*clientConn)(nil)
 
 // Principal returns the name that a dialled client has proved.
 func (g *Clients) Principal(from transport.PeerInfo) string {
 	if g.TLS && len(from.Names) > 0 {
 		return from.Names[0]
 	}
-	return anonymous
+	return anonymousPrincipal
 }
 
-// Admit takes a stream that was let in.
+// Admit registers the stream of a client that has passed the handshake, and returns its handler.
 func (g *Clients) Admit(s *transport.Stream) (transport.ClientHandler, error) {
-	principal, who := g.Principal(s.Other()), s.Host()
+	principal, quotaKey := g.Principal(s.Other()), s.Host()
 	if g.TLS && len(s.Other().Names) > 0 {
-		who = principal
+		quotaKey = principal
 	}
 	if err := rule.CheckName(principal); err != nil {
 		return nil, fmt.Errorf("%w: the first name of the certificate, %q: %w", fault.ErrPermission, principal, err)
 	}
-	c := &conn{
-		clients: g, node: g.Member, stream: s, who: who, sessions: make(map[uint64]bool), telling: make(chan struct{}, maxTellings),
-		screen: screen{principal: principal, cell: g.Cell, limits: g.Limits},
+	c := &clientConn{
+		clients:          g,
+		node:             g.Member,
+		stream:           s,
+		quotaKey:         quotaKey,
+		trackedSessions:  make(map[uint64]bool),
+		watchAnswerSlots: make(chan struct{}, maxWatchAnswers),
+		checker:          callChecker{principal: principal, cell: g.Cell, limits: g.Limits},
 	}
-	c.level, c.operator = s.Other().Level, g.operates(s, principal)
+	c.featureLevel, c.isOperator = s.Other().Level, g.isOperator(s, principal)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.mu.conns[c] = struct{}{}
 	return c, nil
 }
 
-func (c *conn) Leave() {
-	c.cursors.endAll()
+func (c *clientConn) Leave() {
+	c.cursors.closeAll()
 	g := c.clients
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	delete(g.mu.conns, c)
-	for id := range c.sessions {
-		g.untrack(c, id)
+	for id := range c.trackedSessions {
+		g.untrackSession(c, id)
 	}
 }
 
-// untrack is called with g.mu held.
-func (g *Clients) untrack(c *conn, id uint64) {
-	delete(c.sessions, id)
+// untrackSession stops sending the events of a session to c. The caller holds g.mu.
+func (g *Clients) untrackSession(c *clientConn, id uint64) {
+	delete(c.trackedSessions, id)
 	list := g.mu.sessions[id]
 	if i := slices.Index(list, c); i >= 0 {
 		list = slices.Concat(list[:i], list[i+1:])
-		g.count.Add(-1)
+		g.trackedCount.Add(-1)
 	}
 	if len(list) == 0 {
 		delete(g.mu.sessions, id)
@@ -147,14 +156,15 @@ func (g *Clients) untrack(c *conn, id uint64) {
 	}
 }
 
-// track has the client told of what happens to sessions. It comes before whatever the client wants to be told of: what is
-// offered afterwards is applied here afterwards.
-func (c *conn) track(ids ...uint64) error {
+// trackSessions subscribes the client to the events of the given sessions. It must be called before
+// a command is proposed: the command is then applied on this node after the subscription, so the
+// client misses none of its events.
+func (c *clientConn) trackSessions(ids ...uint64) error {
 	g := c.clients
 	g.mu.RLock()
-	fresh := slices.ContainsFunc(ids, func(id uint64) bool { return !c.sessions[id] })
+	untracked := slices.ContainsFunc(ids, func(id uint64) bool { return !c.trackedSessions[id] })
 	g.mu.RUnlock()
-	if !fresh {
+	if !untracked {
 		return nil
 	}
 	g.mu.Lock()
@@ -162,41 +172,43 @@ func (c *conn) track(ids ...uint64) error {
 	if _, here := g.mu.conns[c]; !here {
 		return fault.ErrClosed
 	}
-	// A session that is not known here yet is judged when it is (see opened). That comes after this: the state has it before
-	// opened is told, which needs mu.
+	// If this node does not know a session yet, checkOpenedSession checks its owner later. No
+	// session escapes both checks: the state has the session before checkOpenedSession runs, and
+	// that function needs g.mu.
 	root := c.node.Root()
 	for _, id := range ids {
-		if v, ok := root.Session(id); ok && v.Principal != c.screen.principal {
-			return fmt.Errorf("%w: session %d is not %q's", fault.ErrPermission, id, c.screen.principal)
+		if v, ok := root.Session(id); ok && v.Principal != c.checker.principal {
+			return fmt.Errorf("%w: session %d is not %q's", fault.ErrPermission, id, c.checker.principal)
 		}
 	}
 	for _, id := range ids {
-		if c.sessions[id] {
+		if c.trackedSessions[id] {
 			continue
 		}
-		if len(c.sessions) >= maxSessions {
-			return errSessions
+		if len(c.trackedSessions) >= maxClientSessions {
+			return errTooManySessions
 		}
-		c.sessions[id] = true
+		c.trackedSessions[id] = true
 		g.mu.sessions[id] = append(g.mu.sessions[id], c)
-		g.count.Add(1)
+		g.trackedCount.Add(1)
 	}
 	return nil
 }
 
-// Happened tells clients what the state machine did to their sessions and waiters. The fsm calls it after each batch; it
-// never blocks.
+// Happened sends clients the events of their sessions and lock requests. The fsm calls it after
+// each batch. It never blocks.
 func (g *Clients) Happened(events []state.Event) {
-	if g.count.Load() == 0 {
+	if g.trackedCount.Load() == 0 {
 		return
 	}
-	// Ended sessions first: their locks were released with them, and what they tell is that the session ended.
+	// Handle the sessions first. The locks of an ended session were released with it, and the
+	// client must learn that the session ended, not that single locks were released.
 	for i := range events {
 		switch e := &events[i]; e.Kind {
 		case state.SessionOpened:
-			g.opened(e.Session)
+			g.checkOpenedSession(e.Session)
 		case state.SessionEnded:
-			g.ended(e.Session)
+			g.pushSessionEnded(e.Session)
 		}
 	}
 	for i := range events {
@@ -212,46 +224,49 @@ func (g *Clients) Happened(events []state.Event) {
 		default:
 			continue
 		}
-		for _, c := range g.told(e.Session) {
+		for _, c := range g.connsTracking(e.Session) {
 			c.stream.Push(wire.PushOwner, func(b []byte) []byte { return wire.AppendOwner(b, &o) })
 		}
 	}
 }
 
-// told gives those who are told of a session. The list is never changed in place.
-func (g *Clients) told(session uint64) []*conn {
+// connsTracking returns the streams that track a session. The slice is never changed in place.
+func (g *Clients) connsTracking(session uint64) []*clientConn {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	return g.mu.sessions[session]
 }
 
-// opened judges those who asked to be told of a session before it was known here: a client that guesses the id of another's
-// hears nothing. It is the first thing that happens to a session. One that has ended since is nobody's; its client learns
-// that from its next KeepAlive.
-func (g *Clients) opened(session uint64) {
-	conns := g.told(session)
+// checkOpenedSession checks the clients that began to track a session before this node knew it. The
+// opening is the first event of a session, so a client that guessed the id of another principal's
+// session receives nothing. If the session has already ended again, all clients stop tracking it,
+// and its owner learns of the end from its next KeepAlive.
+func (g *Clients) checkOpenedSession(session uint64) {
+	conns := g.connsTracking(session)
 	if len(conns) == 0 {
 		return
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, c := range conns {
-		g.judge(c, session, true)
+		g.untrackIfNotOwned(c, session, true)
 	}
 }
 
-// judge ends the telling of a session that is not the client's. gone says that one that is unknown has ended. Called with
-// mu held.
-func (g *Clients) judge(c *conn, session uint64, gone bool) {
+// untrackIfNotOwned makes c stop tracking a session that belongs to another principal. With
+// unknownIsEnded it does the same for a session that is not in the state. The caller holds g.mu.
+func (g *Clients) untrackIfNotOwned(c *clientConn, session uint64, unknownIsEnded bool) {
 	v, ok := g.Member.Root().Session(session)
-	if c.sessions[session] && (ok && v.Principal != c.screen.principal || !ok && gone) {
-		g.untrack(c, session)
+	foreign, ended := ok && v.Principal != c.checker.principal, !ok && unknownIsEnded
+	if c.trackedSessions[session] && (foreign || ended) {
+		g.untrackSession(c, session)
 	}
 }
 
-// ended tells of the end of a session, the last thing that happens to it.
-func (g *Clients) ended(session uint64) {
-	conns := g.told(session)
+// pushSessionEnded tells the clients that track a session that it has ended, and stops the
+// tracking. The end is the last event of a session.
+func (g *Clients) pushSessionEnded(session uint64) {
+	conns := g.connsTracking(session)
 	for _, c := range conns {
 		c.stream.Push(wire.PushEnded, func(b []byte) []byte { return wire.AppendNumber(b, session) })
 	}
@@ -261,41 +276,44 @@ func (g *Clients) ended(session uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, c := range conns {
-		g.untrack(c, session)
+		g.untrackSession(c, session)
 	}
 }
 
-// Jumped is called by the fsm when a state came without its events: clients look after their waiters themselves.
+// Jumped is called by the fsm when a snapshot has replaced the state. Events were skipped, so
+// Jumped tells the clients to check their waiting lock requests themselves.
 func (g *Clients) Jumped() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for c := range g.mu.conns {
-		for id := range c.sessions {
-			g.judge(c, id, false)
+		for id := range c.trackedSessions {
+			g.untrackIfNotOwned(c, id, false)
 		}
-		if len(c.sessions) > 0 {
+		if len(c.trackedSessions) > 0 {
 			c.stream.Push(wire.PushReview, func(b []byte) []byte { return b })
 		}
 	}
 }
 
-// Call is the member's side of everything that a dialled client asks.
-func (c *conn) Call(ctx context.Context, k wire.Kind, payload []byte, send func(context.Context, []byte) error) error {
-	if dir, entries := c.longList(k, payload); dir != "" {
+// Call answers one call of a dialled client.
+func (c *clientConn) Call(
+	ctx context.Context, k wire.Kind, payload []byte, send func(context.Context, []byte) error,
+) error {
+	if dir, entries := c.findLongList(k, payload); dir != "" {
 		return c.sendLongList(ctx, dir, entries, k, payload, send)
 	}
-	b, err := c.answer(ctx, k, payload)
+	b, err := c.answerCall(ctx, k, payload)
 	if err != nil {
 		return err
 	}
 	if k == wire.KindNext {
-		defer func() { <-c.telling }() // watchSource.next has taken a place
+		defer func() { <-c.watchAnswerSlots }() // frees the slot that watchSource.nextPart took
 	}
 	return send(ctx, b)
 }
 
-// answer gives the answer to one call.
-func (c *conn) answer(ctx context.Context, k wire.Kind, payload []byte) ([]byte, error) {
+// answerCall passes a call to the handler of its kind, and returns the encoded answer.
+func (c *clientConn) answerCall(ctx context.Context, k wire.Kind, payload []byte) ([]byte, error) {
 	select {
 	case <-c.node.Running():
 	default:
@@ -306,7 +324,7 @@ func (c *conn) answer(ctx context.Context, k wire.Kind, payload []byte) ([]byte,
 	}
 	switch k {
 	case wire.KindAttach:
-		return c.attach(payload)
+		return c.serveAttach(payload)
 	case wire.KindCell:
 		id := c.stream.Cell()
 		return id[:], nil
@@ -314,44 +332,49 @@ func (c *conn) answer(ctx context.Context, k wire.Kind, payload []byte) ([]byte,
 		contact := c.node.LeaderContact()
 		return wire.AppendContact(nil, &contact), nil
 	case wire.KindPropose, wire.KindUrgent:
-		return c.propose(ctx, payload, k == wire.KindUrgent)
+		return c.servePropose(ctx, payload, k == wire.KindUrgent)
 	case wire.KindEstablish:
-		return serve(ctx, payload, wire.ParseOpening, c.establish)
+		return parseAndServe(ctx, payload, wire.ParseOpening, c.serveOpenSession)
 	case wire.KindRenew, wire.KindTrack:
-		return c.renew(ctx, payload, k == wire.KindTrack)
+		return c.serveKeepAlive(ctx, payload, k == wire.KindTrack)
 	case wire.KindQuery:
-		return serve(ctx, payload, wire.ParseQuery, c.query)
+		return parseAndServe(ctx, payload, wire.ParseQuery, c.serveQuery)
 	case wire.KindPeek:
-		return serve(ctx, payload, wire.ParsePeek, c.peek)
+		return parseAndServe(ctx, payload, wire.ParsePeek, c.servePeek)
 	case wire.KindList:
-		return serve(ctx, payload, wire.ParseListCall, c.list)
+		return parseAndServe(ctx, payload, wire.ParseListCall, c.serveList)
 	case wire.KindMore:
-		return serve(ctx, payload, wire.ParseMoreCall, c.more)
+		return parseAndServe(ctx, payload, wire.ParseMoreCall, c.serveListPart)
 	case wire.KindWatch:
-		return serve(ctx, payload, wire.ParseWatchCall, c.watch)
+		return parseAndServe(ctx, payload, wire.ParseWatchCall, c.serveWatch)
 	case wire.KindNext:
-		return serve(ctx, payload, wire.ParseNumber, func(ctx context.Context, number uint64) ([]byte, error) {
-			return c.cursors.next(ctx, watchCursors, partCall{number: number})
+		return parseAndServe(ctx, payload, wire.ParseNumber, func(ctx context.Context, number uint64) ([]byte, error) {
+			return c.cursors.nextPart(ctx, watchCursors, partCall{cursorNumber: number})
 		})
 	case wire.KindEnd:
-		return serve(ctx, payload, wire.ParseNumber, func(_ context.Context, number uint64) ([]byte, error) {
-			c.cursors.end(number)
+		return parseAndServe(ctx, payload, wire.ParseNumber, func(_ context.Context, number uint64) ([]byte, error) {
+			c.cursors.closeCursor(number)
 			return nil, nil
 		})
 	case wire.KindCacheFill, wire.KindCacheRenew, wire.KindCachePoll:
-		return c.cached(ctx, k, payload)
+		return c.serveCacheCall(ctx, k, payload)
 	case wire.KindLocks:
-		return serve(ctx, payload, wire.ParseLocksCall, c.locks)
+		return parseAndServe(ctx, payload, wire.ParseLocksCall, c.serveLocks)
 	case wire.KindManage:
-		return serve(ctx, payload, wire.KindManage.ParseMemberCall, c.manage)
+		return parseAndServe(ctx, payload, wire.KindManage.ParseMemberCall, c.serveMemberCall)
 	case wire.KindBackup:
-		return serve(ctx, payload, wire.ParseBackupCall, c.backup)
+		return parseAndServe(ctx, payload, wire.ParseBackupCall, c.serveBackup)
 	}
 	return nil, fmt.Errorf("%w: kind %d", transport.ErrNoHandler, k)
 }
 
-// serve decodes a call and gives it to its handler.
-func serve[T any](ctx context.Context, payload []byte, parse func([]byte) (T, error), handle func(context.Context, T) ([]byte, error)) ([]byte, error) {
+// parseAndServe decodes a call and passes it to its handler.
+func parseAndServe[T any](
+	ctx context.Context,
+	payload []byte,
+	parse func([]byte) (T, error),
+	handle func(context.Context, T) ([]byte, error),
+) ([]byte, error) {
 	call, err := parse(payload)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", fault.ErrBadOptions, err)
@@ -359,7 +382,7 @@ func serve[T any](ctx context.Context, payload []byte, parse func([]byte) (T, er
 	return handle(ctx, call)
 }
 
-func (c *conn) attach(name []byte) ([]byte, error) {
+func (c *clientConn) serveAttach(name []byte) ([]byte, error) {
 	n := c.node
 	if string(name) != c.clients.Cell {
 		return nil, fmt.Errorf("%w: this is cell %q, not %q", fault.ErrWrongCell, c.clients.Cell, name)
@@ -367,28 +390,35 @@ func (c *conn) attach(name []byte) ([]byte, error) {
 	c.attached.Store(true)
 	l := c.clients.Limits
 	return wire.AppendAttached(nil, &wire.Attached{
-		Contact: n.LeaderContact(), Epoch: n.Root().Epoch(), Principal: c.screen.principal, Heartbeat: c.clients.Heartbeat,
-		ValueBytes: uint32(l.ValueBytes), PathBytes: uint32(l.PathBytes), Depth: uint32(l.Depth),
+		Contact:    n.LeaderContact(),
+		Epoch:      n.Root().Epoch(),
+		Principal:  c.checker.principal,
+		Heartbeat:  c.clients.Heartbeat,
+		ValueBytes: uint32(l.ValueBytes),
+		PathBytes:  uint32(l.PathBytes),
+		Depth:      uint32(l.Depth),
 	}), nil
 }
 
-// propose makes one attempt. What the client is told is a wire.Outcome.
-func (c *conn) propose(ctx context.Context, raw []byte, urgent bool) ([]byte, error) {
-	session, err := c.screen.admits(raw)
+// servePropose makes one attempt to commit a client's command, and answers with a wire.Outcome.
+func (c *clientConn) servePropose(ctx context.Context, raw []byte, urgent bool) ([]byte, error) {
+	session, err := c.checker.checkRawCommand(raw)
 	if err != nil {
 		return nil, err
 	}
-	if err := c.track(session); err != nil {
+	if err := c.trackSessions(session); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, wire.AnswerTime)
 	defer cancel()
-	// Overload does not stop what is urgent, so that is for the member to say.
+	// Urgent commands bypass the overload limits. So the member checks that the command frees
+	// something, and does not rely on the client's flag.
 	r, err := c.node.ProposeCounted(ctx, raw, urgent && command.Frees(raw))
 	return appendOutcome(&r, err)
 }
 
-// appendOutcome tells a client what became of an attempt. An error is for what no other attempt would change.
+// appendOutcome encodes the outcome of one attempt for the client. It returns an error only if a
+// retry would fail in the same way.
 func appendOutcome(r *command.Result, err error) ([]byte, error) {
 	s := wire.Applied
 	switch {
@@ -399,7 +429,7 @@ func appendOutcome(r *command.Result, err error) ([]byte, error) {
 		s = wire.Overloaded
 	case errors.Is(err, fault.ErrNoSpace):
 		s = wire.NoSpace
-	case errors.Is(err, fault.ErrConflict): // the cell's feature level is too low for it
+	case errors.Is(err, fault.ErrConflict): // the cell's feature level is too low for the command
 		return nil, err
 	default:
 		s = wire.Refused
@@ -407,8 +437,9 @@ func appendOutcome(r *command.Result, err error) ([]byte, error) {
 	return wire.AppendOutcome(make([]byte, 0, 64), s, r), nil
 }
 
-// establish opens a session for the client, under an id of this node's slot.
-func (c *conn) establish(ctx context.Context, o wire.Opening) ([]byte, error) {
+// serveOpenSession opens a session for the client. The session's id comes from this node's range of
+// ids (its slot).
+func (c *clientConn) serveOpenSession(ctx context.Context, o wire.Opening) ([]byte, error) {
 	if o.Name != "" {
 		if err := rule.CheckName(o.Name); err != nil {
 			return nil, fmt.Errorf("%w: the session's name: %w", fault.ErrBadOptions, err)
@@ -417,65 +448,73 @@ func (c *conn) establish(ctx context.Context, o wire.Opening) ([]byte, error) {
 	if o.Lease > uint64(rule.LeaseMax.Milliseconds()) || o.Grace > uint64(rule.GraceMax.Milliseconds()) {
 		return nil, fmt.Errorf("%w: a lease of %d ms, a grace period of %d ms", fault.ErrBadOptions, o.Lease, o.Grace)
 	}
-	if err := rule.CheckLease("SessionLease", time.Duration(o.Lease)*time.Millisecond, time.Duration(o.Grace)*time.Millisecond, c.clients.Heartbeat); err != nil {
+	lease, grace := time.Duration(o.Lease)*time.Millisecond, time.Duration(o.Grace)*time.Millisecond
+	if err := rule.CheckLease("SessionLease", lease, grace, c.clients.Heartbeat); err != nil {
 		return nil, err
 	}
 	c.clients.mu.RLock()
-	crowded := len(c.sessions) >= maxSessions
+	full := len(c.trackedSessions) >= maxClientSessions
 	c.clients.mu.RUnlock()
-	if crowded {
-		return nil, errSessions
+	if full {
+		return nil, errTooManySessions
 	}
 	ctx, cancel := context.WithTimeout(ctx, wire.EstablishTime)
 	defer cancel()
 	e, err := c.node.Establish(ctx, &command.Command{
-		Kind: command.KindOpenSession, Principal: c.screen.principal, Name: o.Name, Lease: o.Lease, Grace: o.Grace, Caching: o.Caching,
+		Kind:      command.KindOpenSession,
+		Principal: c.checker.principal,
+		Name:      o.Name,
+		Lease:     o.Lease,
+		Grace:     o.Grace,
+		Caching:   o.Caching,
 	})
 	if err != nil {
 		return nil, err
 	}
-	if err := c.track(e.ID); err != nil {
-		return nil, err // the session has nothing and ends with its lease
+	if err := c.trackSessions(e.ID); err != nil {
+		return nil, err // The session holds nothing, and expires with its lease.
 	}
 	return wire.AppendOpened(nil, &wire.Opened{Session: e.ID, Revision: e.Revision}), nil
 }
 
-// renew relays a KeepAlive to the cell leader, who alone can promise something. With tell alone, it only has the client
-// told of its sessions.
-func (c *conn) renew(ctx context.Context, payload []byte, tell bool) ([]byte, error) {
-	// One client must not delay the KeepAlives of the others, which travel with its own.
+// serveKeepAlive forwards a KeepAlive to the cell leader, because only the leader can extend
+// leases. With trackOnly, it only subscribes the client to the events of the sessions.
+func (c *clientConn) serveKeepAlive(ctx context.Context, payload []byte, trackOnly bool) ([]byte, error) {
+	// The KeepAlives of all clients are forwarded together, so a large one would delay the others.
 	if len(payload) > wire.MaxControlPayload {
-		return nil, fmt.Errorf("%w: a KeepAlive of %d bytes, at most %d", fault.ErrTooLarge, len(payload), wire.MaxControlPayload)
+		return nil, fmt.Errorf("%w: a KeepAlive of %d bytes, at most %d",
+			fault.ErrTooLarge, len(payload), wire.MaxControlPayload)
 	}
-	defer c.renewals.Add(-1)
-	if c.renewals.Add(1) > maxRenewals {
-		return nil, fmt.Errorf("%w: %d KeepAlives of one client", fault.ErrOverloaded, maxRenewals)
+	defer c.runningKeepAlives.Add(-1)
+	if c.runningKeepAlives.Add(1) > maxClientKeepAlives {
+		return nil, fmt.Errorf("%w: %d KeepAlives of one client", fault.ErrOverloaded, maxClientKeepAlives)
 	}
 	k, err := wire.ParseKeepAlive(payload)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", fault.ErrBadOptions, err)
 	}
-	if err := c.track(k.Sessions...); err != nil {
+	if err := c.trackSessions(k.Sessions...); err != nil {
 		return nil, err
 	}
-	if tell {
+	if trackOnly {
 		return nil, nil
 	}
 	for _, h := range k.Holds {
-		if len(h.Path) > rule.PathMax { // whatever this member's limits are: it may have been locked through another
+		// This member's limits do not apply: the lock may have been taken through another member.
+		if len(h.Path) > rule.PathMax {
 			return nil, rule.TooLarge("the path of a lock", len(h.Path), rule.PathMax)
 		}
-		if err := c.track(h.Session); err != nil {
+		if err := c.trackSessions(h.Session); err != nil {
 			return nil, err
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, wire.AnswerTime)
 	defer cancel()
-	return c.clients.relay.renew(ctx, k)
+	return c.clients.relay.forwardKeepAlive(ctx, k)
 }
 
-func (c *conn) query(ctx context.Context, q wire.Query) ([]byte, error) {
-	if err := c.screen.query(&q); err != nil {
+func (c *clientConn) serveQuery(ctx context.Context, q wire.Query) ([]byte, error) {
+	if err := c.checker.checkQuery(&q); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, wire.AnswerTime)
@@ -484,17 +523,17 @@ func (c *conn) query(ctx context.Context, q wire.Query) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if q.Kind == wire.QueryGrant { // what becomes of a session is for its client to know
-		if v, ok := c.node.Root().Session(q.Session); ok && v.Principal != c.screen.principal {
-			return nil, fmt.Errorf("%w: session %d is not %q's", fault.ErrPermission, q.Session, c.screen.principal)
+	if q.Kind == wire.QueryGrant { // Only the owner of a session may ask about its grants.
+		if v, ok := c.node.Root().Session(q.Session); ok && v.Principal != c.checker.principal {
+			return nil, fmt.Errorf("%w: session %d is not %q's", fault.ErrPermission, q.Session, c.checker.principal)
 		}
 	}
-	a.For(c.level)
+	a.For(c.featureLevel)
 	return wire.AppendAnswer(nil, &a), nil
 }
 
-func (c *conn) peek(ctx context.Context, p wire.Peek) ([]byte, error) {
-	if err := c.screen.query(&p.Query); err != nil {
+func (c *clientConn) servePeek(ctx context.Context, p wire.Peek) ([]byte, error) {
+	if err := c.checker.checkQuery(&p.Query); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, wire.AnswerTime)
@@ -503,25 +542,25 @@ func (c *conn) peek(ctx context.Context, p wire.Peek) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	a.For(c.level)
+	a.For(c.featureLevel)
 	return wire.AppendPeeked(nil, &wire.Peeked{Age: age, Answer: a}), nil
 }
 
-// cached passes on what a client that caches asks of the cell leader.
-func (c *conn) cached(ctx context.Context, k wire.Kind, payload []byte) ([]byte, error) {
+// serveCacheCall passes a call of a caching client on to the cell leader.
+func (c *clientConn) serveCacheCall(ctx context.Context, k wire.Kind, payload []byte) ([]byte, error) {
 	call, err := wire.ParseCacheCall(payload)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", fault.ErrBadOptions, err)
 	}
 	if k == wire.KindCacheFill {
-		if err := c.screen.form(call.Path, true); err != nil {
+		if err := c.checker.checkPathSyntax(call.Path, true); err != nil {
 			return nil, err
 		}
 	}
-	a, err := c.node.ServeCache(ctx, c.screen.principal, k, &call)
+	a, err := c.node.ServeCache(ctx, c.checker.principal, k, &call)
 	if err != nil {
 		return nil, err
 	}
-	a.Answer.For(c.level)
+	a.Answer.For(c.featureLevel)
 	return wire.AppendCacheAnswer(nil, a), nil
 }

@@ -31,8 +31,8 @@ func TestAttach(t *testing.T) {
 	})
 }
 
-// A client hears of its waiting Lock and of the end of its sessions on the stream by which it asked, and on one by which it
-// came back. A stream that is gone is told nothing.
+// A client hears of its waiting Lock and of the end of its sessions on the stream by which it
+// asked, and on one by which it came back. A stream that is gone is told nothing.
 func TestClientHearsOfItsSessions(t *testing.T) {
 	inCell(t, func(t *testing.T, a *alone, visit func() *visitor) {
 		v, w := visit().attach(t), visit().attach(t)
@@ -69,13 +69,14 @@ func TestClientHearsOfItsSessions(t *testing.T) {
 				t.Fatal("not told that the session has ended")
 			}
 		}
-		if a.clients.count.Load() != 1 { // the holder's
-			t.Errorf("%d sessions are told of, want 1", a.clients.count.Load())
+		if a.clients.trackedCount.Load() != 1 { // the holder's
+			t.Errorf("%d sessions are told of, want 1", a.clients.trackedCount.Load())
 		}
 	})
 }
 
-// KeepAlives that come together go to the cell leader as one, and each client gets its own part of the answer.
+// KeepAlives that come together go to the cell leader as one, and each client gets its own part of
+// the answer.
 func TestKeepAlivesTravelTogether(t *testing.T) {
 	inCell(t, func(t *testing.T, a *alone, visit func() *visitor) {
 		var wg sync.WaitGroup

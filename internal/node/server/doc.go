@@ -1,21 +1,24 @@
-// Package server is a member's side of dialled clients. It checks their calls, has the member carry them out, and answers them.
+// Package server is a member's side of dialled clients. It checks their calls, has the member carry
+// them out, and answers them.
 //
-//	clients  the clients of a node, their calls, and the news of their sessions
-//	screen   the checks of a client's calls
-//	relay    KeepAlives of clients, which go to the cell leader together
-//	parts    long answers, which travel in parts: watch, list and backup
-//	listroom the bound on the memory of long lists, and the order in which clients get a share of it
-//	locks    the state of one lock, or of many
-//	manage   calls of operators, and who is one
-//	member   the methods that this package needs of its node
+//	clients    the clients of a node, their calls, and the events of their sessions
+//	checks     the checks of a client's calls
+//	relay      KeepAlives of clients, which go to the cell leader together
+//	parts      long answers, which travel in parts: watch, list and backup
+//	listquota  the limit on the memory of long lists, and how clients share it
+//	locks      the state of one lock, or of many
+//	manage     calls of operators, and which clients are operators
+//	member     the methods that this package needs of its node
 //
-// [Clients] owns a node's knowledge of its clients: their streams, the sessions that each is told of, and their long answers. All of
-// this ends with the stream. Everything that must last longer is in the cell's state, so a client may come back to any member.
+// [Clients] owns a node's knowledge of its clients: their streams, the sessions whose events each
+// client receives, and their long answers. All of this ends with the stream. Everything that must
+// last longer is in the cell's state, so a client may come back to any member.
 //
-// Calls and answers are messages of package wire, on a stream of package transport. The node reports what the state machine did
-// (Happened, Jumped), and does everything else as [Member].
+// Calls and answers are messages of package wire, on a stream of package transport. The node
+// reports what the state machine did (Happened, Jumped), and does everything else as [Member].
 //
-// The server trusts no client. It repeats the checks that a correct client makes (screen), and bounds the calls that each client has
-// under way. A client speaks for, and hears of, only the sessions of its own principal. Only the cell leader grants leases, and a
-// client counts them from before it asked. See argument.go.
+// The server trusts no client. It repeats the checks that a correct client makes (checks.go), and
+// limits the calls that each client has under way. A client can use only the sessions of its own
+// principal, and receives only their events. Only the cell leader grants leases, and a client
+// counts a lease from before it asked. See argument.go.
 package server

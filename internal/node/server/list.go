@@ -10,20 +10,20 @@ import (
 )
 
 const (
-	maxPart  = 8192    // entries of one part
-	maxBytes = 1 << 20 // contents and paths of one part, and of a whole directory with contents
+	maxListPartEntries = 8192
+	maxListPartBytes   = 1 << 20 // of paths and contents; also limits a whole list with contents
 )
 
-// list answers with the first part of a directory.
-func (c *conn) list(ctx context.Context, call wire.ListCall) ([]byte, error) {
+// serveList answers with the first part of a directory's entries.
+func (c *clientConn) serveList(ctx context.Context, call wire.ListCall) ([]byte, error) {
 	q := call.Query
-	if err := c.screen.query(&q); err != nil {
+	if err := c.checker.checkQuery(&q); err != nil {
 		return nil, err
 	}
 	if q.After != "" && path.Dir(q.After) != q.Path {
 		return nil, fmt.Errorf("%w: %q is not in %s", fault.ErrBadOptions, q.After, q.Path)
 	}
-	q.Most, q.Bytes = min(q.Most, maxPart), min(q.Bytes, maxBytes)
+	q.Most, q.Bytes = min(q.Most, maxListPartEntries), min(q.Bytes, maxListPartBytes)
 	ctx, cancel := context.WithTimeout(ctx, wire.AnswerTime)
 	defer cancel()
 	dir, _ := c.node.Root().Get(q.Path)
@@ -32,76 +32,86 @@ func (c *conn) list(ctx context.Context, call wire.ListCall) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		if call.Number == 0 || !a.More { // else the directory has grown since
-			return c.appendListed(&a), nil
+		if call.Number == 0 || !a.More { // With More, the directory has grown since Get.
+			return c.encodeListPart(&a), nil
 		}
 	}
-	return c.cursors.begin(ctx, listCursors, call.Number, &listSource{conn: c, query: q, room: dir.Stat.Children})
+	source := &listSource{conn: c, query: q, quotaEntries: dir.Stat.Children}
+	return c.cursors.openCursor(ctx, listCursors, call.Number, source)
 }
 
-// more answers with the next part of a directory.
-func (c *conn) more(ctx context.Context, call wire.MoreCall) ([]byte, error) {
-	return c.cursors.next(ctx, listCursors, partCall{number: call.Number, most: call.Most})
+// serveListPart answers with the next part of a directory's entries.
+func (c *clientConn) serveListPart(ctx context.Context, call wire.MoreCall) ([]byte, error) {
+	return c.cursors.nextPart(ctx, listCursors, partCall{cursorNumber: call.Number, maxSize: call.Most})
 }
 
-// listSource reads a whole directory at once and keeps the rest, so that all parts are of one moment.
+// listSource reads a whole directory at once and keeps the unsent entries, so that all parts show
+// the same moment.
 type listSource struct {
-	conn    *conn
-	query   wire.Query  // for the first part. With Bytes, entries have contents and parts are measured in bytes
-	room    int         // entries that it needs in longLists
-	hasRoom bool        // it has got them
-	rest    wire.Answer // with the Entries that the client does not have yet
+	conn *clientConn
+	// query asks for the first part. If query.Bytes is set, entries include their contents, and the
+	// size of a part is measured in bytes.
+	query        wire.Query
+	quotaEntries int         // how much of the listQuota this list needs
+	holdsQuota   bool        // the list has acquired its share of the listQuota
+	unsent       wire.Answer // the answer, with only those Entries that are not sent yet
 }
 
-func (s *listSource) first(ctx context.Context) (part []byte, more bool, err error) {
+func (s *listSource) firstPart(ctx context.Context) (part []byte, more bool, err error) {
 	all, most := s.query, s.query.Most
 	if all.Bytes > 0 {
-		most, all.Bytes, all.Whole, s.room = all.Bytes, maxBytes, true, maxBytes/entryBytes
+		most = all.Bytes
+		all.Bytes, all.Whole = maxListPartBytes, true
+		s.quotaEntries = maxListPartBytes / quotaBytesPerEntry
 	} else {
 		all.Most = 0
 	}
-	if err := s.conn.makeRoom(ctx, all.Path, s.room); err != nil {
+	if err := s.conn.acquireListQuota(ctx, all.Path, s.quotaEntries); err != nil {
 		return nil, false, err
 	}
-	s.hasRoom = true
-	if s.rest, err = s.conn.node.Query(ctx, all); err != nil {
+	s.holdsQuota = true
+	s.unsent, err = s.conn.node.Query(ctx, all)
+	if err != nil {
 		return nil, false, err
 	}
-	if s.rest.More { // the contents are too large, and the answer says so
-		return s.conn.appendListed(&s.rest), false, nil
+	if s.unsent.More { // The contents are too large for one list, and More tells the client so.
+		return s.conn.encodeListPart(&s.unsent), false, nil
 	}
-	return s.next(ctx, partCall{most: most})
+	return s.nextPart(ctx, partCall{maxSize: most})
 }
 
-func (s *listSource) next(_ context.Context, call partCall) (part []byte, more bool, err error) {
-	a, n := s.rest, int(min(call.most, maxPart))
+func (s *listSource) nextPart(_ context.Context, call partCall) (part []byte, more bool, err error) {
+	a, n := s.unsent, int(min(call.maxSize, maxListPartEntries))
 	if s.query.Bytes > 0 {
-		n = min(fitting(a.Entries, int(min(call.most, maxBytes))), maxPart)
+		n = min(countFittingEntries(a.Entries, int(min(call.maxSize, maxListPartBytes))), maxListPartEntries)
 	}
-	if a.More = len(a.Entries) > n; a.More {
-		a.Entries, s.rest.Entries = a.Entries[:n], a.Entries[n:]
+	a.More = len(a.Entries) > n
+	if a.More {
+		a.Entries, s.unsent.Entries = a.Entries[:n], a.Entries[n:]
 	}
-	return s.conn.appendListed(&a), a.More, nil
+	return s.conn.encodeListPart(&a), a.More, nil
 }
 
 func (s *listSource) close() {
-	if s.hasRoom {
-		s.conn.clients.lists.leave(s.conn.who, s.room)
+	if s.holdsQuota {
+		s.conn.clients.listQuota.release(s.conn.quotaKey, s.quotaEntries)
 	}
 }
 
-// fitting returns how many entries fit into so many bytes with their contents, and at least one.
-func fitting(entries []wire.Stored, bytes int) int {
+// countFittingEntries returns how many of the first entries fit into the given number of bytes,
+// with paths and contents. The first entry always fits.
+func countFittingEntries(entries []wire.Stored, bytes int) int {
 	for i := range entries {
-		if bytes -= len(entries[i].Path) + len(entries[i].Data); bytes < 0 && i > 0 {
+		bytes -= len(entries[i].Path) + len(entries[i].Data)
+		if bytes < 0 && i > 0 {
 			return i
 		}
 	}
 	return len(entries)
 }
 
-func (c *conn) appendListed(a *wire.Answer) []byte {
-	a.For(c.level)
+func (c *clientConn) encodeListPart(a *wire.Answer) []byte {
+	a.For(c.featureLevel)
 	size := 256 + 128*len(a.Entries)
 	for i := range a.Entries {
 		size += len(a.Entries[i].Data)

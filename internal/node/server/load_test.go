@@ -32,7 +32,7 @@ func TestClientRenewsWithinBounds(t *testing.T) {
 			t.Errorf("a hold of a giant path: %v, want fault.ErrTooLarge", err)
 		}
 		var wg sync.WaitGroup
-		errs := make([]error, 2*maxRenewals)
+		errs := make([]error, 2*maxClientKeepAlives)
 		for i := range errs {
 			wg.Go(func() {
 				_, errs[i] = v.Call(t.Context(), wire.KindRenew, wire.AppendKeepAlive(nil, new(wire.KeepAlive)))
@@ -47,8 +47,8 @@ func TestClientRenewsWithinBounds(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		if refused != maxRenewals {
-			t.Errorf("%d of %d were refused, want %d", refused, len(errs), maxRenewals)
+		if refused != maxClientKeepAlives {
+			t.Errorf("%d of %d were refused, want %d", refused, len(errs), maxClientKeepAlives)
 		}
 		if _, err := v.Call(t.Context(), wire.KindRenew, wire.AppendKeepAlive(nil, new(wire.KeepAlive))); err != nil {
 			t.Errorf("the next one: %v", err)
@@ -66,7 +66,8 @@ func TestClientSendsNoGiants(t *testing.T) {
 	})
 }
 
-// Only what gives something back passes the limits of what is in flight, whatever a client calls it.
+// Only what gives something back passes the limits of what is in flight, whatever a client calls
+// it.
 func TestClientIsNotUrgentByItsOwnWord(t *testing.T) {
 	inCell(t, func(t *testing.T, a *alone, visit func() *visitor) {
 		v := visit().attach(t)
@@ -80,7 +81,7 @@ func TestClientIsNotUrgentByItsOwnWord(t *testing.T) {
 			{wire.KindPropose, command.Command{Kind: command.KindCancelLock, Seq: 2, Path: "/a", LockSeq: 1}, false},
 			{wire.KindUrgent, command.Command{Kind: command.KindCloseSession}, true},
 		} {
-			x.c.Session, x.c.Principal, x.c.AckedBelow = session, anonymous, 1
+			x.c.Session, x.c.Principal, x.c.AckedBelow = session, anonymousPrincipal, 1
 			if _, err := v.Call(t.Context(), x.as, command.Append(nil, &x.c)); err != nil {
 				t.Fatal(err)
 			}
@@ -93,24 +94,25 @@ func TestClientIsNotUrgentByItsOwnWord(t *testing.T) {
 
 const (
 	manyLists = 8 // that fill all the room
-	eachList  = maxListed / manyLists
+	eachList  = listQuotaEntries / manyLists
 )
 
-// Lists of large directories are few at a time: they take memory for as long as a client takes to read them.
+// Lists of large directories are few at a time: they take memory for as long as a client takes to
+// read them.
 func TestLongListsAreFew(t *testing.T) {
 	inCell(t, func(t *testing.T, a *alone, visit func() *visitor) {
 		v := visit().attach(t)
 		session := v.open(t)
-		for seq := range uint64(longList/rule.TxnMax + 1) {
+		for seq := range uint64(longListEntries/rule.TxnMax + 1) {
 			c := command.Command{Kind: command.KindTxn, Session: session, Seq: seq + 1}
 			for i := range rule.TxnMax {
 				c.Then = append(c.Then, command.Op{Kind: command.OpSet, Path: fmt.Sprintf("/long/%d.%d", seq, i)})
 			}
 			v.do(t, c)
 		}
-		lists := a.clients.lists
+		lists := a.clients.listQuota
 		for range manyLists {
-			lists.enter("another", eachList, nil)
+			lists.acquire("another", eachList, nil)
 		}
 		if _, err := v.list(t, "/long"); !errors.Is(err, fault.ErrOverloaded) || !strings.Contains(err.Error(), "/long") {
 			t.Errorf("one more: %v, want fault.ErrOverloaded", err)
@@ -118,29 +120,30 @@ func TestLongListsAreFew(t *testing.T) {
 		if _, err := v.list(t, "/"); err != nil {
 			t.Errorf("a short one: %v", err)
 		}
-		lists.leave("another", eachList)
+		lists.release("another", eachList)
 		for range 2 {
-			if entries, err := v.list(t, "/long"); err != nil || entries <= longList {
+			if entries, err := v.list(t, "/long"); err != nil || entries <= longListEntries {
 				t.Errorf("with a free place: %d entries, %v", entries, err)
 			}
 		}
 		for range manyLists - 1 {
-			lists.leave("another", eachList)
+			lists.release("another", eachList)
 		}
 
-		// A client of an older release, which wants all at once and takes nothing, has its room for a limited time.
+		// A client of an older release, which wants all at once and takes nothing, has its room for
+		// a limited time.
 		g := a.conn()
 		began := time.Now()
 		ask := wire.AppendQuery(nil, &wire.Query{Kind: wire.QueryList, Path: "/long"})
 		err := g.Call(t.Context(), wire.KindQuery, ask, func(ctx context.Context, b []byte) error {
-			if lists.mu.taken <= longList {
-				t.Errorf("room for %d entries is taken, want more", lists.mu.taken)
+			if lists.mu.usedEntries <= longListEntries {
+				t.Errorf("room for %d entries is taken, want more", lists.mu.usedEntries)
 			}
 			<-ctx.Done()
 			return ctx.Err()
 		})
-		if d := time.Since(began); !errors.Is(err, fault.ErrOverloaded) || d > longListTime || lists.mu.taken != 0 {
-			t.Errorf("after %v: %v; room for %d entries is taken", d, err, lists.mu.taken)
+		if d := time.Since(began); !errors.Is(err, fault.ErrOverloaded) || d > longListTimeout || lists.mu.usedEntries != 0 {
+			t.Errorf("after %v: %v; room for %d entries is taken", d, err, lists.mu.usedEntries)
 		}
 	})
 }
@@ -148,16 +151,16 @@ func TestLongListsAreFew(t *testing.T) {
 // A free place goes to whoever has the fewest, however many others wait.
 func TestLongListsAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLongLists()
+		l := newListQuota()
 		for range manyLists {
-			l.enter("greedy", eachList, nil)
+			l.acquire("greedy", eachList, nil)
 		}
 		stop := make(chan struct{})
 		var got, refused atomic.Int64
 		var wg sync.WaitGroup
-		for range 2 * maxListWaits {
+		for range 2 * maxWaitingLists {
 			wg.Go(func() {
-				if l.enter("greedy", eachList, stop) {
+				if l.acquire("greedy", eachList, stop) {
 					got.Add(1)
 				} else {
 					refused.Add(1)
@@ -165,14 +168,14 @@ func TestLongListsAreShared(t *testing.T) {
 			})
 		}
 		synctest.Wait()
-		if refused.Load() != maxListWaits {
-			t.Errorf("%d were refused at once, want %d", refused.Load(), maxListWaits)
+		if refused.Load() != maxWaitingLists {
+			t.Errorf("%d were refused at once, want %d", refused.Load(), maxWaitingLists)
 		}
 		for range manyLists / 2 {
 			var in atomic.Bool
-			wg.Go(func() { in.Store(l.enter("modest", eachList, stop)) })
+			wg.Go(func() { in.Store(l.acquire("modest", eachList, stop)) })
 			synctest.Wait()
-			l.leave("greedy", eachList)
+			l.release("greedy", eachList)
 			synctest.Wait()
 			if !in.Load() {
 				t.Error("the place went to whoever has more")
@@ -184,11 +187,11 @@ func TestLongListsAreShared(t *testing.T) {
 			t.Errorf("%d places too many", got.Load())
 		}
 		for range manyLists / 2 {
-			l.leave("greedy", eachList)
-			l.leave("modest", eachList)
+			l.release("greedy", eachList)
+			l.release("modest", eachList)
 		}
-		if l.mu.taken != 0 || len(l.mu.by) != 0 {
-			t.Errorf("room for %d entries is taken, %d clients are known", l.mu.taken, len(l.mu.by))
+		if l.mu.usedEntries != 0 || len(l.mu.byClient) != 0 {
+			t.Errorf("room for %d entries is taken, %d clients are known", l.mu.usedEntries, len(l.mu.byClient))
 		}
 	})
 }
@@ -199,7 +202,7 @@ func TestClientWatchesShareWhatTheyAreTold(t *testing.T) {
 		v := visit().attach(t)
 		session, g := v.open(t), a.conn()
 		nothing := func(context.Context, []byte) error { return nil }
-		const watches = 3 * maxTellings
+		const watches = 3 * maxWatchAnswers
 		var copies, told atomic.Int64
 		release := make(chan struct{})
 		var wg sync.WaitGroup
@@ -222,8 +225,8 @@ func TestClientWatchesShareWhatTheyAreTold(t *testing.T) {
 		synctest.Wait()
 		v.do(t, command.Command{Kind: command.KindSet, Session: session, Seq: 1, Path: "/f", Data: make([]byte, 1<<17)})
 		synctest.Wait()
-		if n := copies.Load(); n != maxTellings {
-			t.Errorf("%d answers are on their way, want %d", n, maxTellings)
+		if n := copies.Load(); n != maxWatchAnswers {
+			t.Errorf("%d answers are on their way, want %d", n, maxWatchAnswers)
 		}
 		close(release)
 		wg.Wait()

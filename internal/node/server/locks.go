@@ -6,25 +6,25 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-const maxLocks = 1000 // of one part
+const maxLocksPerAnswer = 1000
 
-// locks answers how locks stand.
-func (c *conn) locks(ctx context.Context, call wire.LocksCall) ([]byte, error) {
-	if err := c.screen.form(call.Path, true); err != nil {
+// serveLocks answers with the holders and waiters of the requested locks.
+func (c *clientConn) serveLocks(ctx context.Context, call wire.LocksCall) ([]byte, error) {
+	if err := c.checker.checkPathSyntax(call.Path, true); err != nil {
 		return nil, err
 	}
 	if call.After != "" {
-		if err := c.screen.form(call.After, true); err != nil {
+		if err := c.checker.checkPathSyntax(call.After, true); err != nil {
 			return nil, err
 		}
 	}
-	call.Most = min(call.Most, maxLocks)
-	if v, ok := c.node.Root().Session(call.Session); ok && v.Principal != c.screen.principal {
-		call.Session = 0 // whose place in a queue that is, is not this client's to know
+	call.Most = min(call.Most, maxLocksPerAnswer)
+	if v, ok := c.node.Root().Session(call.Session); ok && v.Principal != c.checker.principal {
+		call.Session = 0 // A client may not learn the queue position of another's session.
 	}
 	ctx, cancel := context.WithTimeout(ctx, wire.AnswerTime)
 	defer cancel()
-	a, err := c.node.LocksFor(ctx, c.screen.principal, &call)
+	a, err := c.node.LocksFor(ctx, c.checker.principal, &call)
 	if err != nil {
 		return nil, err
 	}

@@ -11,39 +11,50 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Who looks after a cell may do it through any client. Without TLS, and with the cell's secret, that is everybody who gets in: such a
-// client could as well join as a member. With TLS it is whoever has a certificate with which a node could join, and the principals
-// that this member's options name. There is no list in /acl for it: who may write there could appoint itself.
+// An operator can manage the cell through any client. Without TLS, every client that knows the
+// cell's secret is an operator, because it could join as a member anyway. With TLS, a client is an
+// operator if a node could join with its certificate, or if this member's options name its
+// principal. /acl has no list of operators, because a client that may write there could add itself.
 
-// operates reports whether the client at the other end of s, which calls itself principal, may change the cell.
-func (g *Clients) operates(s *transport.Stream, principal string) bool {
+// isOperator reports whether the client of s, with the given principal, may manage the cell.
+func (g *Clients) isOperator(s *transport.Stream, principal string) bool {
 	other := s.Other()
 	return !g.TLS || other.Node && len(other.Names) > 0 || slices.Contains(g.Operators, principal)
 }
 
-// wantOperator refuses clients that may not do what looks after the cell.
-func (c *conn) wantOperator(what string) error {
-	if c.operator {
+// requireOperator returns ErrPermission unless the client is an operator. action names the refused
+// call in the error.
+func (c *clientConn) requireOperator(action string) error {
+	if c.isOperator {
 		return nil
 	}
-	return fmt.Errorf("%w: client %q may not %s: name it in Options.Operators of the members, or use a certificate with which a node could join (extended key usage serverAuth)", fault.ErrPermission, c.screen.principal, what)
+	return fmt.Errorf("%w: client %q may not %s: name it in Options.Operators of the members, "+
+		"or use a certificate with which a node could join (extended key usage serverAuth)",
+		fault.ErrPermission, c.checker.principal, action)
 }
 
-// managed are the calls that clients may make, by what they do.
-var managed = map[wire.MemberOp]string{
-	wire.MemberList: "", wire.MemberAdd: "take members in", wire.MemberRemove: "remove members", wire.MemberTransfer: "transfer leadership",
-	wire.MemberReplace: "replace members", wire.MemberEndSession: "end sessions of others", wire.MemberCheck: "have members checked",
-	wire.MemberSnapshot: "have members compact their logs",
+// clientMemberOps are the membership calls that clients may make. The value describes the call in a
+// refusal. It is "" if the call needs no operator.
+var clientMemberOps = map[wire.MemberOp]string{
+	wire.MemberList:       "",
+	wire.MemberAdd:        "take members in",
+	wire.MemberRemove:     "remove members",
+	wire.MemberTransfer:   "transfer leadership",
+	wire.MemberReplace:    "replace members",
+	wire.MemberEndSession: "end sessions of others",
+	wire.MemberCheck:      "have members checked",
+	wire.MemberSnapshot:   "have members compact their logs",
 }
 
-// manage does what looks after the cell. An error that has that of a context says that there is no answer yet.
-func (c *conn) manage(ctx context.Context, q wire.MemberCall) ([]byte, error) {
-	what, known := managed[q.Op]
+// serveMemberCall carries out a call that manages the cell. An error that wraps a context's error
+// means that the outcome is not known yet.
+func (c *clientConn) serveMemberCall(ctx context.Context, q wire.MemberCall) ([]byte, error) {
+	action, known := clientMemberOps[q.Op]
 	if !known {
 		return nil, fmt.Errorf("%w: membership call %d is for nodes", fault.ErrPermission, q.Op)
 	}
-	if what != "" {
-		if err := c.wantOperator(what); err != nil {
+	if action != "" {
+		if err := c.requireOperator(action); err != nil {
 			return nil, err
 		}
 	}
@@ -53,7 +64,7 @@ func (c *conn) manage(ctx context.Context, q wire.MemberCall) ([]byte, error) {
 		defer cancel()
 	}
 	if q.Op == wire.MemberAdd {
-		q.Server = "" // who is there is for the cell leader to find out
+		q.Server = "" // The cell leader finds out for itself which server runs at the address.
 		if err := rule.CheckMember(q.ID, q.Addr); err != nil {
 			return nil, err
 		}

@@ -12,7 +12,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/watch"
 )
 
-// Member is what clients need of the node that they have reached. [member.Node] explains the methods, and package monitor LocksFor.
+// Member is what this package needs of its node. [member.Node] documents the methods, except for
+// LocksFor, which package monitor implements.
 type Member interface {
 	Running() <-chan struct{}
 	Root() *state.State

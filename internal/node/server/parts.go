@@ -12,32 +12,34 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Watches, long directories and backups reach a client in parts. The client chooses a number for each of them, and asks for the next
-// part when it has the last. So nothing is queued for a client that does not ask, and other answers wait behind one part at most.
-// Between two calls the member keeps a cursor under that number.
+// Watches, long directories and backups reach a client in parts. The client chooses a number for
+// each of them, and asks for the next part when it has received the last one. So nothing is queued
+// for a client that does not ask, and other answers wait behind one part at most. Between two calls
+// the member keeps a cursor under that number.
 
-// source makes the parts of one long answer. Only one goroutine at a time calls it.
-type source interface {
-	// first opens the source and encodes the first part. more reports whether another part follows.
-	first(ctx context.Context) (part []byte, more bool, err error)
-	// next encodes the next part.
-	next(ctx context.Context, call partCall) (part []byte, more bool, err error)
-	// close frees what first has taken, also if first has failed.
+// partSource produces the parts of one long answer. Only one goroutine at a time calls it.
+type partSource interface {
+	// firstPart opens the source and encodes the first part. more reports whether another part
+	// follows.
+	firstPart(ctx context.Context) (part []byte, more bool, err error)
+	// nextPart encodes the next part.
+	nextPart(ctx context.Context, call partCall) (part []byte, more bool, err error)
+	// close frees the resources that firstPart took, even if firstPart failed.
 	close()
 }
 
 // partCall is a client's call for the next part.
 type partCall struct {
-	number uint64
-	most   uint32 // of a list or a backup: the size of the part
-	at     uint64 // of a backup: how many bytes the client has
+	cursorNumber uint64
+	maxSize      uint32 // for a list or a backup: the largest part that the client wants
+	offset       uint64 // for a backup: how many bytes the client has received
 }
 
-// cursorKind has the bounds of one kind of long answer.
+// cursorKind has the limits of one kind of long answer: watch, list or backup.
 type cursorKind struct {
-	name string
-	most int           // cursors that one stream may keep
-	idle time.Duration // a cursor is closed if the client asks for no part for so long; 0 = never
+	name         string
+	maxPerStream int           // how many cursors of this kind one stream may keep
+	idleTimeout  time.Duration // a cursor that is unused for this long is closed; 0 = never
 }
 
 var (
@@ -46,29 +48,30 @@ var (
 	backupCursors = &cursorKind{"backup", 2, 2 * time.Minute}
 )
 
-// cursor is a long answer that is under way. A busy cursor belongs to the call that makes a part, and this call closes it if necessary.
+// cursor is a long answer that is under way. While a call produces a part, the cursor is busy, and
+// only that call may close its source.
 type cursor struct {
-	kind   *cursorKind
-	source source
-	busy   bool
-	kept   bool // it has outlasted its first call, and counts against kind.most
-	expiry *time.Timer
+	kind      *cursorKind
+	source    partSource
+	busy      bool
+	counted   bool // the cursor has outlasted its first call, and counts against maxPerStream
+	idleTimer *time.Timer
 }
 
-// cursors are the long answers of one stream. The zero value has none.
-type cursors struct {
-	mu   sync.Mutex
-	open map[uint64]*cursor // by the client's numbers
-	kept map[*cursorKind]int
+// cursorTable holds the open cursors of one stream. The zero value is an empty table.
+type cursorTable struct {
+	mu          sync.Mutex
+	open        map[uint64]*cursor // the key is the number that the client chose
+	countByKind map[*cursorKind]int
 }
 
-// begin answers with the first part of s, and keeps s under number if more follows. The number is in use from the start, so that
-// the client can end a source that is still being opened.
-func (r *cursors) begin(ctx context.Context, kind *cursorKind, number uint64, s source) ([]byte, error) {
+// openCursor returns the first part of s, and keeps a cursor under number if more parts follow. The
+// number is in use from the start, so that the client can end a source that is still being opened.
+func (r *cursorTable) openCursor(ctx context.Context, kind *cursorKind, number uint64, s partSource) ([]byte, error) {
 	c := &cursor{kind: kind, source: s, busy: true}
 	r.mu.Lock()
 	if r.open == nil {
-		r.open, r.kept = make(map[uint64]*cursor), make(map[*cursorKind]int)
+		r.open, r.countByKind = make(map[uint64]*cursor), make(map[*cursorKind]int)
 	}
 	if r.open[number] != nil {
 		r.mu.Unlock()
@@ -76,50 +79,57 @@ func (r *cursors) begin(ctx context.Context, kind *cursorKind, number uint64, s 
 	}
 	r.open[number] = c
 	r.mu.Unlock()
-	part, more, err := s.first(ctx)
-	if more = more && err == nil; more && !r.admit(number, c) {
-		more, err = false, fmt.Errorf("%w: this client has %d calls of kind %s under way", fault.ErrOverloaded, kind.most, kind.name)
+	part, more, err := s.firstPart(ctx)
+	more = more && err == nil
+	if more && !r.reserveSlot(number, c) {
+		more = false
+		err = fmt.Errorf("%w: this client has %d calls of kind %s under way",
+			fault.ErrOverloaded, kind.maxPerStream, kind.name)
 	}
-	r.release(number, c, more)
+	r.releaseCursor(number, c, more)
 	return part, err
 }
 
-// admit reports whether the stream may keep another cursor of the kind of c.
-func (r *cursors) admit(number uint64, c *cursor) bool {
+// reserveSlot counts c against the limit of its kind. It returns false if the limit is reached, or
+// if c was closed meanwhile.
+func (r *cursorTable) reserveSlot(number uint64, c *cursor) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if c.kept = r.open[number] == c && r.kept[c.kind] < c.kind.most; c.kept {
-		r.kept[c.kind]++
+	c.counted = r.open[number] == c && r.countByKind[c.kind] < c.kind.maxPerStream
+	if c.counted {
+		r.countByKind[c.kind]++
 	}
-	return c.kept
+	return c.counted
 }
 
-// next answers with the next part.
-func (r *cursors) next(ctx context.Context, kind *cursorKind, call partCall) ([]byte, error) {
+// nextPart returns the next part of the cursor that the call names.
+func (r *cursorTable) nextPart(ctx context.Context, kind *cursorKind, call partCall) ([]byte, error) {
 	r.mu.Lock()
-	c := r.open[call.number]
+	c := r.open[call.cursorNumber]
 	if c == nil || c.kind != kind || c.busy {
 		r.mu.Unlock()
-		return nil, fmt.Errorf("%w: %s %d is busy, has ended, or was given up because no part was asked for", fault.ErrNotFound, kind.name, call.number)
+		return nil, fmt.Errorf("%w: %s %d is busy, has ended, or was given up because no part was asked for",
+			fault.ErrNotFound, kind.name, call.cursorNumber)
 	}
 	c.busy = true
-	c.stopExpiry()
+	c.stopIdleTimer()
 	r.mu.Unlock()
-	part, more, err := c.source.next(ctx, call)
-	r.release(call.number, c, more && err == nil)
+	part, more, err := c.source.nextPart(ctx, call)
+	r.releaseCursor(call.cursorNumber, c, more && err == nil)
 	return part, err
 }
 
-// release ends a call's use of c. It closes c unless more follows and nobody has ended c meanwhile.
-func (r *cursors) release(number uint64, c *cursor, more bool) {
+// releaseCursor ends a call's use of c. It closes c unless more parts follow and c is still in the
+// table.
+func (r *cursorTable) releaseCursor(number uint64, c *cursor, more bool) {
 	r.mu.Lock()
 	c.busy = false
 	open := r.open[number] == c
 	if open && !more {
-		r.remove(number, c)
+		r.removeCursor(number, c)
 	}
-	if open && more && c.kind.idle > 0 {
-		c.expiry = time.AfterFunc(c.kind.idle, func() { r.end(number) })
+	if open && more && c.kind.idleTimeout > 0 {
+		c.idleTimer = time.AfterFunc(c.kind.idleTimeout, func() { r.closeCursor(number) })
 	}
 	r.mu.Unlock()
 	if !open || !more {
@@ -127,13 +137,13 @@ func (r *cursors) release(number uint64, c *cursor, more bool) {
 	}
 }
 
-// end closes the cursor with this number, if there is one.
-func (r *cursors) end(number uint64) {
+// closeCursor closes the cursor with this number, if there is one.
+func (r *cursorTable) closeCursor(number uint64) {
 	r.mu.Lock()
 	c := r.open[number]
 	idle := c != nil && !c.busy
 	if c != nil {
-		r.remove(number, c)
+		r.removeCursor(number, c)
 	}
 	r.mu.Unlock()
 	if idle {
@@ -141,27 +151,26 @@ func (r *cursors) end(number uint64) {
 	}
 }
 
-// endAll closes all cursors.
-func (r *cursors) endAll() {
+func (r *cursorTable) closeAll() {
 	r.mu.Lock()
 	numbers := slices.Collect(maps.Keys(r.open))
 	r.mu.Unlock()
 	for _, number := range numbers {
-		r.end(number)
+		r.closeCursor(number)
 	}
 }
 
-// remove is called with mu held.
-func (r *cursors) remove(number uint64, c *cursor) {
+// removeCursor takes c out of the table, but does not close its source. The caller holds r.mu.
+func (r *cursorTable) removeCursor(number uint64, c *cursor) {
 	delete(r.open, number)
-	c.stopExpiry()
-	if c.kept {
-		r.kept[c.kind]--
+	c.stopIdleTimer()
+	if c.counted {
+		r.countByKind[c.kind]--
 	}
 }
 
-func (c *cursor) stopExpiry() {
-	if c.expiry != nil {
-		c.expiry.Stop()
+func (c *cursor) stopIdleTimer() {
+	if c.idleTimer != nil {
+		c.idleTimer.Stop()
 	}
 }

@@ -16,58 +16,61 @@ type endless struct {
 	closed int
 }
 
-func (s *endless) first(ctx context.Context) ([]byte, bool, error) { return s.next(ctx, partCall{}) }
-func (s *endless) close()                                          { s.closed++ }
+func (s *endless) firstPart(ctx context.Context) ([]byte, bool, error) {
+	return s.nextPart(ctx, partCall{})
+}
+func (s *endless) close() { s.closed++ }
 
-func (s *endless) next(context.Context, partCall) ([]byte, bool, error) {
+func (s *endless) nextPart(context.Context, partCall) ([]byte, bool, error) {
 	if s.during != nil {
 		s.during()
 	}
 	return nil, true, nil
 }
 
-// However a cursor ends, its source is closed once, never while it makes a part, and its place is free again.
+// However a cursor ends, its source is closed once, never while it makes a part, and its place is
+// free again.
 func TestCursorIsClosedOnce(t *testing.T) {
 	kind := &cursorKind{"test", 1, time.Second}
-	endBusy := func(t *testing.T, r *cursors, s *endless) {
+	endBusy := func(t *testing.T, r *cursorTable, s *endless) {
 		s.during = func() {
-			if r.end(1); s.closed > 0 {
+			if r.closeCursor(1); s.closed > 0 {
 				t.Error("closed while it makes a part")
 			}
 		}
 	}
-	for name, run := range map[string]func(t *testing.T, r *cursors, s *endless){
-		"by the client": func(t *testing.T, r *cursors, s *endless) {
-			_, _ = r.begin(t.Context(), kind, 1, s)
-			r.end(1)
+	for name, run := range map[string]func(t *testing.T, r *cursorTable, s *endless){
+		"by the client": func(t *testing.T, r *cursorTable, s *endless) {
+			_, _ = r.openCursor(t.Context(), kind, 1, s)
+			r.closeCursor(1)
 		},
-		"with the stream": func(t *testing.T, r *cursors, s *endless) {
-			_, _ = r.begin(t.Context(), kind, 1, s)
-			r.endAll()
+		"with the stream": func(t *testing.T, r *cursorTable, s *endless) {
+			_, _ = r.openCursor(t.Context(), kind, 1, s)
+			r.closeAll()
 		},
-		"by time": func(t *testing.T, r *cursors, s *endless) {
-			_, _ = r.begin(t.Context(), kind, 1, s)
-			time.Sleep(kind.idle)
+		"by time": func(t *testing.T, r *cursorTable, s *endless) {
+			_, _ = r.openCursor(t.Context(), kind, 1, s)
+			time.Sleep(kind.idleTimeout)
 			synctest.Wait()
 		},
-		"during the first part": func(t *testing.T, r *cursors, s *endless) {
+		"during the first part": func(t *testing.T, r *cursorTable, s *endless) {
 			endBusy(t, r, s)
-			_, _ = r.begin(t.Context(), kind, 1, s)
+			_, _ = r.openCursor(t.Context(), kind, 1, s)
 		},
-		"during a later part": func(t *testing.T, r *cursors, s *endless) {
-			_, _ = r.begin(t.Context(), kind, 1, s)
+		"during a later part": func(t *testing.T, r *cursorTable, s *endless) {
+			_, _ = r.openCursor(t.Context(), kind, 1, s)
 			endBusy(t, r, s)
-			_, _ = r.next(t.Context(), kind, partCall{number: 1})
+			_, _ = r.nextPart(t.Context(), kind, partCall{cursorNumber: 1})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r, s := new(cursors), new(endless)
+				r, s := new(cursorTable), new(endless)
 				run(t, r, s)
-				if _, err := r.begin(t.Context(), kind, 1, new(endless)); err != nil || s.closed != 1 {
+				if _, err := r.openCursor(t.Context(), kind, 1, new(endless)); err != nil || s.closed != 1 {
 					t.Errorf("closed %d times; the next cursor: %v", s.closed, err)
 				}
-				if r.endAll(); s.closed != 1 {
+				if r.closeAll(); s.closed != 1 {
 					t.Errorf("closed %d times", s.closed)
 				}
 			})
@@ -75,10 +78,11 @@ func TestCursorIsClosedOnce(t *testing.T) {
 	}
 }
 
-// All kinds share the client's numbers, and each kind has its own bound. A cursor serves one call at a time, of its own kind.
+// All kinds share the client's numbers, and each kind has its own bound. A cursor serves one call
+// at a time, of its own kind.
 func TestCursorsRefuse(t *testing.T) {
 	one, other := &cursorKind{"one", 1, 0}, &cursorKind{"other", 1, 0}
-	r, s, surplus := new(cursors), new(endless), new(endless)
+	r, s, surplus := new(cursorTable), new(endless), new(endless)
 	want := func(what string, want error) func([]byte, error) {
 		return func(_ []byte, err error) {
 			if !errors.Is(err, want) {
@@ -86,16 +90,16 @@ func TestCursorsRefuse(t *testing.T) {
 			}
 		}
 	}
-	want("the first", nil)(r.begin(t.Context(), one, 1, s))
-	want("its number again", fault.ErrBadOptions)(r.begin(t.Context(), other, 1, new(endless)))
-	want("one too many", fault.ErrOverloaded)(r.begin(t.Context(), one, 2, surplus))
-	want("another kind", nil)(r.begin(t.Context(), other, 2, new(endless)))
-	want("a part of the wrong kind", fault.ErrNotFound)(r.next(t.Context(), other, partCall{number: 1}))
+	want("the first", nil)(r.openCursor(t.Context(), one, 1, s))
+	want("its number again", fault.ErrBadOptions)(r.openCursor(t.Context(), other, 1, new(endless)))
+	want("one too many", fault.ErrOverloaded)(r.openCursor(t.Context(), one, 2, surplus))
+	want("another kind", nil)(r.openCursor(t.Context(), other, 2, new(endless)))
+	want("a part of the wrong kind", fault.ErrNotFound)(r.nextPart(t.Context(), other, partCall{cursorNumber: 1}))
 	s.during = func() {
 		s.during = nil
-		want("two parts at once", fault.ErrNotFound)(r.next(t.Context(), one, partCall{number: 1}))
+		want("two parts at once", fault.ErrNotFound)(r.nextPart(t.Context(), one, partCall{cursorNumber: 1}))
 	}
-	want("the next part", nil)(r.next(t.Context(), one, partCall{number: 1}))
+	want("the next part", nil)(r.nextPart(t.Context(), one, partCall{cursorNumber: 1}))
 	if s.closed != 0 || surplus.closed != 1 {
 		t.Errorf("the first was closed %d times, the refused one %d times", s.closed, surplus.closed)
 	}

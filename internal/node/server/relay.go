@@ -11,34 +11,36 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// relay carries KeepAlives of dialled clients to the cell leader, each pace.Tick once for all clients that have sent one since.
-// With a thousand clients that takes most of the calls, and of the leader's confirm rounds, away. A client counts its lease from
-// its own sending, so the delay costs it this much of its lease and no safety.
-type relay struct {
+// keepAliveRelay collects the KeepAlives of dialled clients, and sends them to the cell leader
+// together, once per pace.Tick. With a thousand clients this saves most calls and most of the
+// leader's confirm rounds. A client counts its lease from the moment it sent the KeepAlive, so the
+// delay shortens its lease a little but is safe.
+type keepAliveRelay struct {
 	node Member
 	mu   struct {
 		sync.Mutex
-		gathered []*relayed // nil: nobody is about to send
+		pending []*pendingKeepAlive // nil if no sendPending is scheduled
 	}
 }
 
-// relayed is one client's KeepAlive. answer and err are set before done is closed.
-type relayed struct {
-	k      wire.KeepAlive
-	done   chan struct{}
-	answer []byte
-	err    error
+// pendingKeepAlive is one client's KeepAlive that waits for the leader's answer. answer and err are
+// set before done is closed.
+type pendingKeepAlive struct {
+	keepAlive wire.KeepAlive
+	done      chan struct{}
+	answer    []byte
+	err       error
 }
 
-// renew asks the cell leader, together with others who ask at about the same time.
-func (r *relay) renew(ctx context.Context, k wire.KeepAlive) ([]byte, error) {
-	own := &relayed{k: k, done: make(chan struct{})}
+// forwardKeepAlive adds k to the next batch for the cell leader, and waits for the answer.
+func (r *keepAliveRelay) forwardKeepAlive(ctx context.Context, k wire.KeepAlive) ([]byte, error) {
+	own := &pendingKeepAlive{keepAlive: k, done: make(chan struct{})}
 	r.mu.Lock()
-	first := len(r.mu.gathered) == 0
-	r.mu.gathered = append(r.mu.gathered, own)
+	first := len(r.mu.pending) == 0
+	r.mu.pending = append(r.mu.pending, own)
 	r.mu.Unlock()
-	if first && !r.node.TryGo(r.send) {
-		r.take() // nobody sends any more
+	if first && !r.node.TryGo(r.sendPending) {
+		r.takePending() // The node is stopping, so the batch will never be sent.
 		return nil, r.node.StopCause()
 	}
 	select {
@@ -49,29 +51,31 @@ func (r *relay) renew(ctx context.Context, k wire.KeepAlive) ([]byte, error) {
 	}
 }
 
-func (r *relay) take() []*relayed {
+func (r *keepAliveRelay) takePending() []*pendingKeepAlive {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	list := r.mu.gathered
-	r.mu.gathered = nil
+	list := r.mu.pending
+	r.mu.pending = nil
 	return list
 }
 
-// send waits a moment, takes what has gathered, and asks.
-func (r *relay) send() {
+// sendPending waits for the next tick, sends the pending KeepAlives to the cell leader, and gives
+// each client its answer.
+func (r *keepAliveRelay) sendPending() {
 	t := time.NewTimer(pace.Together(pace.Tick))
 	defer t.Stop()
 	select {
 	case <-t.C:
 	case <-r.node.Halted():
 	}
-	list := r.take()
+	list := r.takePending()
 	ctx, cancel := context.WithTimeout(r.node.Life(), wire.AnswerTime)
 	defer cancel()
-	sessions, holds, err := r.ask(ctx, list)
+	sessions, holds, err := r.askLeader(ctx, list)
 	for _, x := range list {
-		if x.err = err; err == nil {
-			n, m := len(x.k.Sessions), len(x.k.Holds)
+		x.err = err
+		if err == nil {
+			n, m := len(x.keepAlive.Sessions), len(x.keepAlive.Holds)
 			x.answer = append(append(make([]byte, 0, n+m), sessions[:n]...), holds[:m]...)
 			sessions, holds = sessions[n:], holds[m:]
 		}
@@ -79,12 +83,13 @@ func (r *relay) send() {
 	}
 }
 
-// ask gives the leader's answers for the sessions of all, and for their holds.
-func (r *relay) ask(ctx context.Context, list []*relayed) (sessions, holds []byte, err error) {
+// askLeader sends the KeepAlives to the cell leader. It returns the leader's answers, one byte for
+// each session and for each held lock, in the order of list.
+func (r *keepAliveRelay) askLeader(ctx context.Context, list []*pendingKeepAlive) (sessions, holds []byte, err error) {
 	var all wire.KeepAlive
 	for _, x := range list {
-		all.Sessions = append(all.Sessions, x.k.Sessions...)
-		all.Holds = append(all.Holds, x.k.Holds...)
+		all.Sessions = append(all.Sessions, x.keepAlive.Sessions...)
+		all.Holds = append(all.Holds, x.keepAlive.Holds...)
 	}
 	for _, part := range wire.SplitKeepAlive(all) {
 		answer, err := r.node.Renew(ctx, &part)

@@ -21,16 +21,17 @@ func (withoutLocks) LocksFor(context.Context, string, *wire.LocksCall) (*wire.Lo
 	return nil, errors.ErrUnsupported
 }
 
-// A client may name a session before this member has heard of it, because it was opened through another one. Once the
-// session is known here, only the client that it belongs to is told what happens to it.
+// A client may name a session before this member has heard of it, because it was opened through
+// another one. Once the session is known here, only the client that it belongs to is told what
+// happens to it.
 func TestNobodyHearsOfOthersSessions(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	m := withoutLocks{member.New(member.Config{Life: life.New(log, func() {}), Logger: log})}
 	machine := state.NewMachine(state.New("test", 1))
 	m.Begin(machine.State())
 	g := New(Config{Member: m, Cell: "test"})
-	join := func(principal string) *conn {
-		c := &conn{clients: g, node: m, screen: screen{principal: principal, cell: "test"}, sessions: make(map[uint64]bool)}
+	join := func(principal string) *clientConn {
+		c := &clientConn{clients: g, node: m, checker: callChecker{principal: principal, cell: "test"}, trackedSessions: make(map[uint64]bool)}
 		g.mu.conns[c] = struct{}{}
 		return c
 	}
@@ -51,36 +52,37 @@ func TestNobodyHearsOfOthersSessions(t *testing.T) {
 		m.Begin(root)
 		return events
 	}
-	told := func(c *conn, id uint64) bool {
-		_, ok := c.sessions[id]
+	told := func(c *clientConn, id uint64) bool {
+		_, ok := c.trackedSessions[id]
 		return ok
 	}
 	alice, bob := join("alice"), join("bob")
-	for _, c := range []*conn{alice, bob} {
-		if err := c.track(5, 6, 7); err != nil {
-			t.Fatalf("%s, before anybody knows: %v", c.screen.principal, err)
+	for _, c := range []*clientConn{alice, bob} {
+		if err := c.trackSessions(5, 6, 7); err != nil {
+			t.Fatalf("%s, before anybody knows: %v", c.checker.principal, err)
 		}
 	}
 	open(5, "alice")
 	open(6, "bob")
 	g.Happened(publish())
 	if !told(alice, 5) || told(alice, 6) || told(bob, 5) || !told(bob, 6) {
-		t.Errorf("alice is told of %v, bob of %v, want 5 is alice's and 6 bob's", alice.sessions, bob.sessions)
+		t.Errorf("alice is told of %v, bob of %v, want 5 is alice's and 6 bob's", alice.trackedSessions, bob.trackedSessions)
 	}
-	if err := bob.track(5); !errors.Is(err, fault.ErrPermission) {
+	if err := bob.trackSessions(5); !errors.Is(err, fault.ErrPermission) {
 		t.Errorf("bob, once it is known: %v", err)
 	}
 
 	open(7, "alice")
 	publish() // in a snapshot, without its events
-	alice.sessions, bob.sessions = map[uint64]bool{}, map[uint64]bool{7: true}
+	alice.trackedSessions, bob.trackedSessions = map[uint64]bool{}, map[uint64]bool{7: true}
 	g.Jumped()
 	if told(bob, 7) {
 		t.Error("bob is told of alice's session, which came in a snapshot")
 	}
 }
 
-// What no other attempt would change is an error, so that the client's call ends. For the rest it asks again.
+// What no other attempt would change is an error, so that the client's call ends. For the rest it
+// asks again.
 func TestOutcomeOfRefusals(t *testing.T) {
 	for _, x := range []struct {
 		err  error

@@ -11,27 +11,29 @@ import (
 	"github.com/chubbygo/chubby/internal/state/watch"
 )
 
-// watch registers a watch and answers with the revision from which it counts.
-func (c *conn) watch(ctx context.Context, call wire.WatchCall) ([]byte, error) {
-	if err := c.screen.form(call.Path, true); err != nil {
+// serveWatch registers a watch, and answers with the revision at which the watch starts.
+func (c *clientConn) serveWatch(ctx context.Context, call wire.WatchCall) ([]byte, error) {
+	if err := c.checker.checkPathSyntax(call.Path, true); err != nil {
 		return nil, err
 	}
-	return c.cursors.begin(ctx, watchCursors, call.Number, &watchSource{conn: c, call: call})
+	return c.cursors.openCursor(ctx, watchCursors, call.Number, &watchSource{conn: c, call: call})
 }
 
-// watchSource is the watch of a dialled client at its member. A part waits until there is something to tell, and names the revision
-// up to which everything was told. This revision is all that the client needs to continue at another member.
+// watchSource is the watch of a dialled client at its member. Each part waits for events, and names
+// the revision up to which all events were sent. The client needs only this revision to continue at
+// another member.
 type watchSource struct {
-	conn  *conn
+	conn  *clientConn
 	call  wire.WatchCall
 	watch *member.Watch
 }
 
-func (s *watchSource) first(ctx context.Context) (part []byte, more bool, err error) {
+func (s *watchSource) firstPart(ctx context.Context) (part []byte, more bool, err error) {
 	c := s.conn
 	ctx, cancel := context.WithTimeout(ctx, wire.AnswerTime)
 	defer cancel()
-	w, now, err := c.node.RegisterFor(ctx, c.screen.principal, watch.Key{Path: s.call.Path, Recursive: s.call.Recursive}, s.call.From)
+	key := watch.Key{Path: s.call.Path, Recursive: s.call.Recursive}
+	w, now, err := c.node.RegisterFor(ctx, c.checker.principal, key, s.call.From)
 	if err != nil {
 		return nil, false, err
 	}
@@ -39,22 +41,22 @@ func (s *watchSource) first(ctx context.Context) (part []byte, more bool, err er
 	return wire.AppendWatched(nil, &wire.Watched{Contact: c.node.LeaderContact(), Now: now, Done: w.Done}), true, nil
 }
 
-func (s *watchSource) next(ctx context.Context, _ partCall) (part []byte, more bool, err error) {
+func (s *watchSource) nextPart(ctx context.Context, _ partCall) (part []byte, more bool, err error) {
 	c := s.conn
-	told, err := c.gather(ctx, s.watch)
+	answer, err := c.collectEvents(ctx, s.watch)
 	if err != nil {
 		return nil, false, err
 	}
-	// One write may be told to thousands of watches. While they wait for a place, their events refer to the state's own bytes, and
-	// no watch has a copy.
+	// One write may concern thousands of watches, so only a few answers are encoded at a time.
+	// While an answer waits for a slot, its events share the state's bytes and need no copy.
 	select {
-	case c.telling <- struct{}{}:
+	case c.watchAnswerSlots <- struct{}{}:
 	case <-ctx.Done():
 		return nil, false, ctx.Err()
 	}
-	told.Contact = c.node.LeaderContact()
-	told.For(c.level)
-	return wire.AppendWatched(nil, &told), true, nil
+	answer.Contact = c.node.LeaderContact()
+	answer.For(c.featureLevel)
+	return wire.AppendWatched(nil, &answer), true, nil
 }
 
 func (s *watchSource) close() {
@@ -63,11 +65,12 @@ func (s *watchSource) close() {
 	}
 }
 
-// gather waits for the next events of w, and adds those that follow without waiting.
-func (c *conn) gather(ctx context.Context, w *member.Watch) (told wire.Watched, err error) {
+// collectEvents waits for the next events of w, and adds later events that are already available.
+func (c *clientConn) collectEvents(ctx context.Context, w *member.Watch) (answer wire.Watched, err error) {
 	wait, cancel := context.WithTimeout(ctx, wire.WatchTime)
 	defer cancel()
-	// The answer tells the client that this node is behind. There may be thousands, which need not all leave at once.
+	// If this node falls behind the cell, answer early, so that the client learns of it. The random
+	// delay spreads the moves of thousands of clients over time.
 	defer context.AfterFunc(c.node.Current(), func() { time.AfterFunc(rand.N(wire.AnswerTime), cancel) })()
 	s, err := w.Next(wait)
 	if over := wait.Err(); over != nil && errors.Is(err, over) && ctx.Err() == nil {
@@ -78,20 +81,26 @@ func (c *conn) gather(ctx context.Context, w *member.Watch) (told wire.Watched, 
 		for i := range s.Events {
 			e := &s.Events[i]
 			size += int(e.Bytes())
-			told.Events = append(told.Events, wire.Event{Kind: uint8(e.Kind), Path: e.Path, Revision: e.Revision, Entry: e.Entry()})
+			answer.Events = append(answer.Events, wire.Event{
+				Kind:     uint8(e.Kind),
+				Path:     e.Path,
+				Revision: e.Revision,
+				Entry:    e.Entry(),
+			})
 		}
-		told.Done, told.Led = s.Done, s.Led
-		if s.Led || size > watchBytes {
-			break // a change of the leader has its place among the events: behind those that were told
+		answer.Done, answer.Led = s.Done, s.Led
+		if s.Led || size > watchAnswerBytes {
+			break // A leader change ends the answer, so it keeps its order among the events.
 		}
 		var more bool
-		if s, more, err = w.More(); err == nil && !more {
-			told.Done = max(told.Done, s.Done)
+		s, more, err = w.More()
+		if err == nil && !more {
+			answer.Done = max(answer.Done, s.Done)
 			break
 		}
 	}
-	if len(told.Events) > 0 {
-		err = nil // first what there is; the fault is met again
+	if len(answer.Events) > 0 {
+		err = nil // Deliver the events first. The next call gets the error again.
 	}
-	return told, err
+	return answer, err
 }

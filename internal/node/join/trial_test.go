@@ -15,7 +15,7 @@ func TestTrialAfterFounding(t *testing.T) {
 			trial := newTrial(Config{Settings: leadership.Settings{Diskless: true, AutoReplace: 30 * time.Second}})
 			time.Sleep(500 * time.Millisecond)
 			trial.skipIfFirstStart(1e6, 1e6+cellAge)
-			if got := trial.left() > 0; got != wantTrial {
+			if got := trial.remaining() > 0; got != wantTrial {
 				t.Errorf("a process of 500 ms in a cell of %d ms is on trial: %v, want %v", cellAge, got, wantTrial)
 			}
 		})

@@ -13,9 +13,10 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// A client that lies gets nowhere: what a Client of this release would never send is refused before the log.
+// A client that lies gets nowhere: what a Client of this release would never send is refused before
+// the log.
 func TestClientCommands(t *testing.T) {
-	h := &screen{principal: "alice", cell: "test", limits: rule.Limits{ValueBytes: 10, PathBytes: 20, Depth: 3}.WithDefaults()}
+	h := &callChecker{principal: "alice", cell: "test", limits: rule.Limits{ValueBytes: 10, PathBytes: 20, Depth: 3}.WithDefaults()}
 	set := command.Command{Kind: command.KindSet, Session: 1, Seq: 1, AckedBelow: 1, Principal: "alice", Path: "/a"}
 	with := func(change func(c *command.Command)) *command.Command {
 		c := set
@@ -91,20 +92,20 @@ func TestClientCommands(t *testing.T) {
 		for i := range x.c.If {
 			x.c.If[i] = command.Cond{Kind: command.CondExists, Path: "/a"}
 		}
-		session, err := h.admits(command.Append(nil, x.c))
+		session, err := h.checkRawCommand(command.Append(nil, x.c))
 		if !errors.Is(err, x.want) || x.want == nil && (err != nil || session != 1) {
 			t.Errorf("%s: session %d, %v, want %v", name, session, err, x.want)
 		}
 	}
 	for name, raw := range map[string][]byte{"nothing": nil, "a part": command.Append(nil, &set)[:5], "more": append(command.Append(nil, &set), 0)} {
-		if _, err := h.admits(raw); !errors.Is(err, fault.ErrBadOptions) {
+		if _, err := h.checkRawCommand(raw); !errors.Is(err, fault.ErrBadOptions) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if _, err := h.admits(make([]byte, command.Max+1)); !errors.Is(err, fault.ErrTooLarge) {
+	if _, err := h.checkRawCommand(make([]byte, command.Max+1)); !errors.Is(err, fault.ErrTooLarge) {
 		t.Errorf("a command above the limit: %v", err)
 	}
-	if err := h.query(&wire.Query{Kind: wire.QueryEntry, Path: "a"}); !errors.Is(err, fault.ErrBadPath) {
+	if err := h.checkQuery(&wire.Query{Kind: wire.QueryEntry, Path: "a"}); !errors.Is(err, fault.ErrBadPath) {
 		t.Errorf("a query by another form of a path: %v", err)
 	}
 }

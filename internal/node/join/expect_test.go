@@ -37,7 +37,8 @@ func runningBy(l storage.Founding) func(*leadership.FoundAnswer) {
 	return func(a *leadership.FoundAnswer) { a.Founded, a.CellID = &l, Seeker{Cell: "c", List: l}.cellID() }
 }
 
-// What a node that expects others does with one round of answers. It is a, unless the case says otherwise.
+// What a node that expects others does with one round of answers. It is a, unless the case says
+// otherwise.
 func TestGather(t *testing.T) {
 	abc, abd := byList("a.x", "b.x", "c.x"), byList("a.x", "b.x", "d.x")
 	a, b, c := expects("a.x", nil), expects("b.x", nil), expects("c.x", nil)
@@ -104,10 +105,11 @@ func TestGather(t *testing.T) {
 	}
 }
 
-// A new cell is above the clocks of all who found it, because the last one may have been founded by the clock that is ahead. A clock that
-// is far ahead of most is wrong, and would put all later cells below this one.
+// A new cell is above the clocks of all who found it, because the last one may have been founded by
+// the clock that is ahead. A clock that is far ahead of most is wrong, and would put all later
+// cells below this one.
 func TestEpochOfAllFounders(t *testing.T) {
-	const now, day = 1_800_000_000_000, clockMost
+	const now, day = 1_800_000_000_000, maxClockLeadMillis
 	for _, c := range []struct{ a, b, c, want uint64 }{
 		{now, now + 5, now + 3, now + 5},
 		{now + 5, now, now + 3, now + 5},
@@ -166,7 +168,7 @@ func TestMajorityGone(t *testing.T) {
 			addr := fmt.Sprint(i, ":1")
 			me.Join, round[addr] = append(me.Join, addr), h
 		}
-		if got := me.majorityGone(me.Join[len(test.before):], round); got != test.want {
+		if got := me.isMajorityGone(me.Join[len(test.before):], round); got != test.want {
 			t.Errorf("%s: %v", test.name, got)
 		}
 	}
@@ -194,7 +196,7 @@ func TestLaterCell(t *testing.T) {
 		{"nobody", silence, ""},
 	} {
 		me := Seeker{Cell: "c", ID: "a", Server: "a.x", Expect: 3, Join: []string{"d:1"}}
-		if got := me.laterCell("01", 7, map[string]Heard{"d:1": test.there}); got != test.want {
+		if got := me.findLaterCell("01", 7, map[string]Heard{"d:1": test.there}); got != test.want {
 			t.Errorf("%s: %q, want %q", test.name, got, test.want)
 		}
 	}

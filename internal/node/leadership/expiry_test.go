@@ -12,13 +12,14 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// leaseBench is a leader's leases without the goroutines that drive them: the test says when a confirm round is run and when a
-// tick comes. The cell's own term judges nothing in the time that the tests take.
+// leaseBench is a leader's leases without the goroutines that drive them: the test says when a
+// confirm round is run and when a tick comes. The cell's own term judges nothing in the time that
+// the tests take.
 type leaseBench struct {
 	t        *testing.T
 	testNode *testNode
 	term     *Term
-	s        *leases
+	s        *leaseTracker
 	id       uint64
 	lock     state.HoldID // with a MaxHold, so that there is something of each kind to judge
 }
@@ -48,7 +49,7 @@ func (b *leaseBench) hold() state.HoldID { return b.lock }
 
 // confirm runs confirm rounds from now on.
 func (b *leaseBench) confirm() {
-	b.term.wg.Go(b.term.confirmer.run)
+	b.term.wg.Go(b.term.confirmer.runRounds)
 }
 
 func (b *leaseBench) lives() bool {
@@ -61,17 +62,17 @@ func (b *leaseBench) held() bool {
 	return held
 }
 
-// Nothing that is due is decided, let alone offered, before a confirm round that began after the deadline has ended well.
-// (The term in the command would make a deposed leader's decision void, but a leader that is cut off with it in its log
-// would have stopped answering KeepAlives for it.)
+// Nothing that is due is decided, let alone offered, before a confirm round that began after the
+// deadline has ended well. (The term in the command would make a deposed leader's decision void,
+// but a leader that is cut off with it in its log would have stopped answering KeepAlives for it.)
 func TestExpiryNeedsConfirmation(t *testing.T) {
 	onLeases(t, func(t *testing.T, b *leaseBench) {
 		before := b.testNode.Raft.CommitIndex()
 		done := make(chan struct{})
 		now := b.testNode.clock.Mono()
-		go func() { b.s.expire(now); close(done) }()
+		go func() { b.s.expireSessions(now); close(done) }()
 		held := make(chan struct{})
-		go func() { b.s.endHolds(now); close(held) }()
+		go func() { b.s.endMaxHolds(now); close(held) }()
 		time.Sleep(time.Minute)
 		b.s.mu.Lock()
 		marked := len(b.s.mu.ending)
@@ -88,20 +89,21 @@ func TestExpiryNeedsConfirmation(t *testing.T) {
 	})
 }
 
-// A KeepAlive that was received before a decision puts it off until it is answered, and what it was told is true.
+// A KeepAlive that was received before a decision puts it off until it is answered, and what it was
+// told is true.
 func TestKeepAlivePutsExpiryOff(t *testing.T) {
 	for _, expireFirst := range []bool{false, true} { // who waits longer is woken first after the round
 		onLeases(t, func(t *testing.T, b *leaseBench) {
 			answer, done := make(chan []byte, 1), make(chan struct{})
 			expire := func() {
-				go func() { b.s.expire(b.testNode.clock.Mono()); close(done) }()
+				go func() { b.s.expireSessions(b.testNode.clock.Mono()); close(done) }()
 				synctest.Wait()
 			}
 			if expireFirst {
 				expire()
 			}
 			go func() {
-				a, err := b.s.keepAlive(context.Background(), &wire.KeepAlive{Sessions: []uint64{b.id}})
+				a, err := b.s.serveKeepAlive(context.Background(), &wire.KeepAlive{Sessions: []uint64{b.id}})
 				if err != nil {
 					t.Error(err)
 				}
@@ -120,12 +122,13 @@ func TestKeepAlivePutsExpiryOff(t *testing.T) {
 	}
 }
 
-// No KeepAlive is answered for a session whose expiry is being offered, also when that began during its confirm round.
+// No KeepAlive is answered for a session whose expiry is being offered, also when that began during
+// its confirm round.
 func TestMarkedSessionIsNotRenewed(t *testing.T) {
 	onLeases(t, func(t *testing.T, b *leaseBench) {
 		answer := make(chan []byte, 1)
 		go func() {
-			a, _ := b.s.keepAlive(context.Background(), &wire.KeepAlive{Sessions: []uint64{b.id, 12345}})
+			a, _ := b.s.serveKeepAlive(context.Background(), &wire.KeepAlive{Sessions: []uint64{b.id, 12345}})
 			answer <- a
 		}()
 		synctest.Wait()
@@ -139,14 +142,15 @@ func TestMarkedSessionIsNotRenewed(t *testing.T) {
 	})
 }
 
-// Only the first acknowledgement starts the count of a holding, and only one of a grant that is there.
+// Only the first acknowledgement starts the count of a holding, and only one of a grant that is
+// there.
 func TestAcknowledgement(t *testing.T) {
 	onLeases(t, func(t *testing.T, b *leaseBench) {
 		b.s.mu.holds.Remove(b.hold())
 		b.confirm()
 		ack := func(h state.HoldID) byte {
 			t.Helper()
-			a, err := b.s.keepAlive(context.Background(), &wire.KeepAlive{Holds: []wire.Hold{wire.Hold(h)}})
+			a, err := b.s.serveKeepAlive(context.Background(), &wire.KeepAlive{Holds: []wire.Hold{wire.Hold(h)}})
 			if err != nil || len(a) != 1 {
 				t.Fatal(a, err)
 			}
@@ -159,7 +163,7 @@ func TestAcknowledgement(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		ack(b.hold())
-		if at, ok := b.s.mu.holds.Deadline(b.hold()); !ok || at != received+cellLease(24*time.Hour) {
+		if at, ok := b.s.mu.holds.Deadline(b.hold()); !ok || at != received+leaseWithMargin(24*time.Hour) {
 			t.Errorf("deadline %v, %v", at-received, ok)
 		}
 		for name, change := range map[string]func(*state.HoldID){
@@ -178,14 +182,15 @@ func TestAcknowledgement(t *testing.T) {
 	})
 }
 
-// The margins are what the argument needs: the cell counts longer than any clock that is within 1 % of its own.
+// The margins are what the argument needs: the cell counts longer than any clock that is within 1 %
+// of its own.
 func TestCellLease(t *testing.T) {
 	for lease, want := range map[time.Duration]time.Duration{
 		time.Second:      time.Second + 10*time.Millisecond + 200*time.Millisecond,
 		12 * time.Second: 12*time.Second + 120*time.Millisecond + 1200*time.Millisecond,
 		time.Millisecond: 201*time.Millisecond + 10*time.Microsecond,
 	} {
-		if got := cellLease(lease); got != want {
+		if got := leaseWithMargin(lease); got != want {
 			t.Errorf("cellLease(%v) = %v, want %v", lease, got, want)
 		}
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/chubbygo/chubby/internal/storage/backup"
 )
 
-// The members were upgraded, and the backup job was not. It gets a backup that its own release reads,
-// whenever the state fits into one. Otherwise it is refused, and no backup is counted.
+// The members were upgraded, and the backup job was not. It gets a backup that its own release
+// reads, whenever the state fits into one. Otherwise it is refused, and no backup is counted.
 func TestContractBackupForAnOlderClient(t *testing.T) {
 	for _, old := range []struct {
 		level     uint32
@@ -34,8 +34,8 @@ func TestContractBackupForAnOlderClient(t *testing.T) {
 				}
 			}
 			apply(command.Command{Kind: command.KindRaiseLevel, Term: 1, Level: level.Release})
-			apply(command.Command{Kind: command.KindSet, Session: session, Seq: 1, Principal: anonymous, Path: "/kept", Data: []byte("x")})
-			apply(command.Command{Kind: command.KindCreateFor, Session: session, Seq: 2, Principal: anonymous, Path: "/timed", TTL: 60_000})
+			apply(command.Command{Kind: command.KindSet, Session: session, Seq: 1, Principal: anonymousPrincipal, Path: "/kept", Data: []byte("x")})
+			apply(command.Command{Kind: command.KindCreateFor, Session: session, Seq: 2, Principal: anonymousPrincipal, Path: "/timed", TTL: 60_000})
 			apply(command.Command{Kind: command.KindPassTime, Term: 1, Time: 5000, Revision: a.Root().Revision()})
 
 			_, err := v.save(t, 1, 0, 1<<20)
@@ -43,7 +43,7 @@ func TestContractBackupForAnOlderClient(t *testing.T) {
 				t.Errorf("level %d, a file with a TTL: %v; %d backups counted", old.level, err, counted)
 			}
 
-			apply(command.Command{Kind: command.KindDelete, Session: session, Seq: 3, Principal: anonymous, Path: "/timed"})
+			apply(command.Command{Kind: command.KindDelete, Session: session, Seq: 3, Principal: anonymousPrincipal, Path: "/timed"})
 			counted = 0
 			part, err := v.save(t, 2, 0, 1<<20)
 			if err != nil || part.More || counted != 1 {
