@@ -216,7 +216,7 @@ func TestCureOfALostMajority(t *testing.T) {
 	if len(steps) != 2 {
 		w.fail("there are other steps")
 	}
-	w.sees("1 voter answers")
+	w.sees("1 voter answers", "\ncell leader ")
 	if page, _ := w.types(steps[0]); !strings.Contains(page, " start the nodes at "+w.addrs["web-1"]) { // the addresses that are known are three
 		t.Errorf("nobody says what comes next:\n%s", page)
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -62,7 +63,12 @@ func heartbeat() {
 // there, so for a minute Linux gives the port to no other test that listens on port 0.
 func freeAddr(t *testing.T) string {
 	t.Helper()
-	defer waitForForks()
+	if runtime.GOOS == "linux" {
+		// A child that another test forks now would keep the listener open until its exec. On other
+		// systems package net takes this lock itself.
+		syscall.ForkLock.RLock()
+		defer syscall.ForkLock.RUnlock()
+	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -80,11 +86,4 @@ func freeAddr(t *testing.T) string {
 	server.Close() // the side that closes first goes into TIME_WAIT
 	_, _ = io.Copy(io.Discard, client)
 	return l.Addr().String()
-}
-
-// waitForForks waits for the child processes that other tests are starting. Until it has called
-// exec, such a child keeps open the listeners and files that this process has just closed.
-func waitForForks() {
-	syscall.ForkLock.RLock()
-	defer syscall.ForkLock.RUnlock()
 }
