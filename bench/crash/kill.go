@@ -19,10 +19,10 @@ const (
 	// bound.
 	provedWithin = 6 * time.Second
 
-	// killsToJudge is the number of kills from which the medians must meet their bounds.
-	killsToJudge    = 100
-	medianMax       = 50 * time.Millisecond
-	medianMaxLeader = 400 * time.Millisecond // if the dead process also led the cell
+	// minKillsForBounds is the number of kills from which the medians must meet their bounds.
+	minKillsForBounds = 100
+	medianMax         = 50 * time.Millisecond
+	medianMaxLeader   = 400 * time.Millisecond // if the dead process also led the cell
 )
 
 // killElected kills the elected process again and again, in three ways, and starts it anew.
@@ -100,7 +100,7 @@ func killElected(l *lab, dialled bool) string {
 	if !dialled {
 		text += "\nif the dead one also led the cell: " + summarize(ledCell)
 	}
-	if *kills >= killsToJudge && (median(plain) > medianMax || median(ledCell) > medianMaxLeader) {
+	if *kills >= minKillsForBounds && (median(plain) > medianMax || median(ledCell) > medianMaxLeader) {
 		fail("%s\nthe medians should be at most %v and %v", text, medianMax, medianMaxLeader)
 	}
 	return text + note

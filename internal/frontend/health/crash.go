@@ -39,7 +39,7 @@ func (s *survey) crashLine() string {
 // process crashes, its locks stay held until its lease ends.
 func (s *survey) findMissingLifelines() []Finding {
 	const cure = "a lifeline needs Linux at both ends, and a connection to a member's own address, " +
-		"without NAT or a proxy"
+		"without NAT or a proxy; the cell leader's release must know lifelines"
 	var all []Finding
 	var hosts []string
 	for i := range s.nodes {
