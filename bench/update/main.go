@@ -150,7 +150,7 @@ func (s *service) runUpdates(ctx context.Context, updates int, kill bool) error 
 			old[i] = fresh
 		}
 	}
-	time.Sleep(time.Second) // so that the last leader can report
+	time.Sleep(time.Second) // lets the last leader report that it leads
 	return nil
 }
 

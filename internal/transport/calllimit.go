@@ -17,22 +17,22 @@ type ClientHandler interface {
 	Leave()
 }
 
-// callLimit bounds the running calls of one class. Each class has its own limit, so that releases
-// and KeepAlives get through however many writes and reads are running.
-type callLimit struct {
+// concurrentCallLimit bounds the running calls of one class. Each class has its own limit, so that
+// releases and KeepAlives get through however many writes and reads are running.
+type concurrentCallLimit struct {
 	perStream int           // most calls that one stream may have running
 	slots     chan struct{} // semaphore for the running calls of all streams
 }
 
 // callLimits holds a transport's limit for each class of calls.
 type callLimits struct {
-	node    callLimit // calls between nodes that belong to no other class
-	forward callLimit // commands that members forward; they may wait in the cell leader's queue
-	caching callLimit // calls that members forward for caching clients; most are long polls
-	found   callLimit // calls on Found streams, from nodes that may not belong to the cell
-	client  callLimit // reads and writes of dialled clients
-	urgent  callLimit // KeepAlives, releases and operators' calls from dialled clients
-	watch   callLimit // long polls of dialled clients, for watches and caches
+	node    concurrentCallLimit // calls between nodes that belong to no other class
+	forward concurrentCallLimit // commands that members forward; they may wait in the cell leader's queue
+	caching concurrentCallLimit // calls that members forward for caching clients; most are long polls
+	found   concurrentCallLimit // calls on Found streams, from nodes that may not belong to the cell
+	client  concurrentCallLimit // reads and writes of dialled clients
+	urgent  concurrentCallLimit // KeepAlives, releases and operators' calls from dialled clients
+	watch   concurrentCallLimit // long polls of dialled clients, for watches and caches
 }
 
 const (
@@ -55,18 +55,18 @@ func newCallLimits(clientSlots int) callLimits {
 		client, urgent = clientSlots, clientSlots
 	}
 	return callLimits{
-		node:    callLimit{maxStreamCalls, make(chan struct{}, maxNodeCalls)},
-		forward: callLimit{maxForwards, make(chan struct{}, maxAllForwards)},
-		caching: callLimit{maxForwards, make(chan struct{}, maxAllForwards)},
-		found:   callLimit{maxFoundCalls, make(chan struct{}, maxFoundStreams*maxFoundCalls)},
-		client:  callLimit{maxClientCalls, make(chan struct{}, client)},
-		urgent:  callLimit{maxClientCalls, make(chan struct{}, urgent)},
-		watch:   callLimit{MaxClientWatches, make(chan struct{}, maxAllWatches)},
+		node:    concurrentCallLimit{maxStreamCalls, make(chan struct{}, maxNodeCalls)},
+		forward: concurrentCallLimit{maxForwards, make(chan struct{}, maxAllForwards)},
+		caching: concurrentCallLimit{maxForwards, make(chan struct{}, maxAllForwards)},
+		found:   concurrentCallLimit{maxFoundCalls, make(chan struct{}, maxFoundStreams*maxFoundCalls)},
+		client:  concurrentCallLimit{maxClientCalls, make(chan struct{}, client)},
+		urgent:  concurrentCallLimit{maxClientCalls, make(chan struct{}, urgent)},
+		watch:   concurrentCallLimit{MaxClientWatches, make(chan struct{}, maxAllWatches)},
 	}
 }
 
 // forClientCall returns the limit that applies to a dialled client's call of kind k.
-func (l *callLimits) forClientCall(k wire.Kind) *callLimit {
+func (l *callLimits) forClientCall(k wire.Kind) *concurrentCallLimit {
 	switch k {
 	case wire.KindUrgent, wire.KindRenew, wire.KindContact, wire.KindAttach, wire.KindTrack, wire.KindEnd,
 		wire.KindCell, wire.KindCacheRenew, wire.KindManage:
@@ -81,15 +81,15 @@ func (l *callLimits) forClientCall(k wire.Kind) *callLimit {
 type runningCalls struct {
 	mu      sync.Mutex
 	cancels map[uint64]context.CancelFunc // cancels each running call, by call id
-	counts  map[*callLimit]int            // number of running calls under each limit
+	counts  map[*concurrentCallLimit]int  // number of running calls under each limit
 }
 
 func newRunningCalls() *runningCalls {
-	return &runningCalls{cancels: make(map[uint64]context.CancelFunc), counts: make(map[*callLimit]int)}
+	return &runningCalls{cancels: make(map[uint64]context.CancelFunc), counts: make(map[*concurrentCallLimit]int)}
 }
 
 // add registers a call. It reports false if there are too many, or if the id is taken.
-func (r *runningCalls) add(id uint64, l *callLimit, cancel context.CancelFunc) bool {
+func (r *runningCalls) add(id uint64, l *concurrentCallLimit, cancel context.CancelFunc) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if _, taken := r.cancels[id]; taken || r.counts[l] >= l.perStream {
@@ -100,7 +100,7 @@ func (r *runningCalls) add(id uint64, l *callLimit, cancel context.CancelFunc) b
 	return true
 }
 
-func (r *runningCalls) remove(id uint64, l *callLimit) {
+func (r *runningCalls) remove(id uint64, l *concurrentCallLimit) {
 	r.mu.Lock()
 	cancel := r.cancels[id]
 	delete(r.cancels, id)

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"fmt"
 	"strings"
 	"syscall"
 	"testing"
@@ -18,5 +19,25 @@ func TestUnprobedVoterCountsByTheLeader(t *testing.T) {
 		if got := Judge(f.answers, f.view).Summary; !strings.HasSuffix(got, ", "+want) {
 			t.Errorf("with Tolerated %d the summary is %q, want %q at its end", tolerated, got, want)
 		}
+	}
+}
+
+// The followers still name a cell leader whose port refuses connections. That leader is no spare.
+func TestCrashedLeaderIsNoSpare(t *testing.T) {
+	f := healthy(3)
+	f.answers[0] = chubby.Probed{Addr: f.answers[0].Addr, Err: syscall.ECONNREFUSED}
+	if got := Judge(f.answers, f.view).Summary; strings.HasSuffix(got, ", one may fail") {
+		t.Errorf("the summary is %q", got)
+	}
+}
+
+// The line about the witness tells of a failing register at once, before that becomes a finding.
+func TestWitnessLineTellsOfFirstFailure(t *testing.T) {
+	f := twoNodes()
+	for i := range 2 {
+		f.status(i).Witness.Trouble = "not a directory"
+	}
+	if got := fmt.Sprint(Judge(f.answers, f.view).detailLines); !strings.Contains(got, "does not answer: not a directory") {
+		t.Errorf("the lines are %s", got)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/chubbygo/chubby"
@@ -333,6 +334,8 @@ func (s *survey) countSpareVoters() (spare int, allAnswer bool) {
 	for _, m := range s.members {
 		switch {
 		case !m.Voter || !m.Answers:
+		case s.leader == nil && errors.Is(m.probeErr, syscall.ECONNREFUSED):
+			spare-- // the followers have yet to notice that their cell leader has crashed
 		case m.status == nil:
 			unprobed = true
 		case !m.status.Ready:

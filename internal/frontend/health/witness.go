@@ -42,9 +42,7 @@ func (s *survey) summarizeWitness() (t witnessState) {
 	}
 	w := &best.Witness
 	t.answers = !isRegisterFailing(best)
-	if !t.answers {
-		t.trouble = w.Trouble
-	}
+	t.trouble = w.Trouble // also during the grace period, so that nobody stops a node then
 	if len(w.Holders) == 1 {
 		t.soleHolderID, t.soleHolderSince = w.Holders[0], w.Since
 	}

@@ -102,7 +102,7 @@ func (s Seeker) foundsByExpect() bool { return s.Expect > 0 && len(s.Peers) == 0
 // node's clock.
 func (s Seeker) Judge(round map[string]Heard, epoch uint64) Step {
 	if s.foundsByExpect() && len(s.List.Servers) > 0 && s.seesOtherRunningCell(round) {
-		return Step{Do: Renew} // After that, the node joins the other cell.
+		return Step{Do: Renew} // with a new incarnation, the node can join the running cell
 	}
 	if s.Bound {
 		return s.stepWhenBound(round)

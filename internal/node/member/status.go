@@ -52,11 +52,12 @@ func (n *Node) Tolerated() int {
 	return max(answer-(len(voters)/2+1), 0)
 }
 
-// isResponsive reports whether this leader may count on another voter. A voter whose connection is
-// broken or refused counts only for two heartbeats, in which a live voter is dialled again.
+// isResponsive reports whether this leader may count on another voter. A voter counts only for two
+// heartbeats if its connection is broken or refused, since a live voter is dialled again by then.
+// The same holds if it has acknowledged nothing in this term: it may have died long before.
 func (n *Node) isResponsive(term *leadership.Term, id raft.ServerID) bool {
-	_, silent := term.Contact(id)
-	if n.transport.Trouble(id) != nil {
+	acknowledged, silent := term.Contact(id)
+	if acknowledged == 0 || n.transport.Trouble(id) != nil {
 		return silent <= 2*n.heartbeatInterval()
 	}
 	return silent < n.transport.Silence()

@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	longListEntries    = 4096    // a list of a directory with more entries counts as long
-	listQuotaEntries   = 4 << 20 // entries in all clients' long lists; each takes some 100 bytes
-	maxWaitingLists    = 64      // long lists of one client that may wait for quota
-	quotaBytesPerEntry = 256     // this many bytes of contents use as much quota as one entry
+	longListEntries       = 4096    // a list of a directory with more entries counts as long
+	maxEntriesInLongLists = 4 << 20 // entries in all clients' long lists; each takes some 100 bytes
+	maxWaitingLists       = 64      // long lists of one client that may wait for quota
+	quotaBytesPerEntry    = 256     // this many bytes of contents use as much quota as one entry
 
 	// longListTimeout limits the sending of a long list in one piece. One second later, the client
 	// would give up on this member.
@@ -54,7 +54,7 @@ func newListQuota() *listQuota {
 
 // hasRoomFor reports whether a list with this many entries may run now. The caller holds l.mu.
 func (l *listQuota) hasRoomFor(entries int) bool {
-	return l.mu.usedEntries == 0 || l.mu.usedEntries+entries <= listQuotaEntries
+	return l.mu.usedEntries == 0 || l.mu.usedEntries+entries <= maxEntriesInLongLists
 }
 
 // acquire waits until the list gets its quota or stop is closed, and reports whether it got the

@@ -94,7 +94,7 @@ func TestClientIsNotUrgentByItsOwnWord(t *testing.T) {
 
 const (
 	manyLists = 8 // that fill all the room
-	eachList  = listQuotaEntries / manyLists
+	eachList  = maxEntriesInLongLists / manyLists
 )
 
 // Lists of large directories are few at a time: they take memory for as long as a client takes to

@@ -473,7 +473,7 @@ func TestD20CallsLastAsLongAsTheirContext(t *testing.T) {
 	}, func(o *chubby.Options) { o.HeartbeatTimeout, o.SessionLease = 2*time.Second, time.Minute })
 }
 
-// Defects of ChubbyGo's handles; see defects_test.go.
+// Defects of ChubbyGo's handles.
 
 // The checksum was taken before the path was set, so all new files shared it, and anybody could
 // make it.

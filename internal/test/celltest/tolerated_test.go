@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
 )
 
 // splitByRole returns the cell leader, and the other replicas.
@@ -52,6 +53,24 @@ func TestToleratedAfterBrokenConnection(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A new cell leader does not count a voter that fell silent before the election.
+func TestToleratedAfterElection(t *testing.T) {
+	inBubble(t, 5, func(t *testing.T, cell *chubbytest.Cell) {
+		old := cell.Index(cell.Leader())
+		rest := others(5, old)
+		next := cell.Node(rest[0])
+		cell.Partition([]int{rest[1]}, others(5, rest[1]))
+		time.Sleep(time.Minute)
+		if err := cell.Node(old).TransferLeadership(within(t, time.Minute), next.Status().ID); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second) // one HeartbeatTimeout; a silence counts only after five
+		if s := next.Status(); s.Role != chubby.RoleLeader || s.Tolerated != 1 {
+			t.Errorf("the %s says that %d may fail, want the leader to say 1", s.Role, s.Tolerated)
+		}
+	}, calm)
 }
 
 // A rolling update drops the witness of a pair without disks while one old replica is silent. The

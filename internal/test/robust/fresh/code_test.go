@@ -27,11 +27,13 @@ type step struct {
 	list list
 }
 
-// mix says which nodes have a release that founds in the old way: the node with the smallest ID runs by its list as soon as all were
-// seen to be fresh, and the others when they see somebody who does.
+// mix says which nodes have a release that founds in the old way: the node with the smallest ID
+// runs by its list as soon as all were seen to be fresh, and the others when they see somebody who
+// does.
 type mix [3]bool
 
-// judge gives what nodes go by: package join, which is asked once for each view, or what the old release did.
+// judge gives what nodes go by: package join, which is asked once for each view, or what the old
+// release did.
 func (m mix) judge() func(view) step {
 	known := make(map[view]step)
 	return func(v view) step {

@@ -16,8 +16,9 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// The world of Expect: processes without disks that find each other by one name. Each learns in its own time, and in its own order, who
-// else has it. Who is killed comes back as a fresh one, or never.
+// The world of Expect: processes without disks that find each other by one name. Each learns in its
+// own time, and in its own order, who else has it. Who is killed comes back as a fresh one, or
+// never.
 
 const crowdMost = 5
 
@@ -64,7 +65,8 @@ func rollOf(f storage.Founding) (l roll) {
 
 // process is what runs in a pod. Number 0: nothing, for good; or silence.
 //
-// It has no padding. So a map hashes a state as one piece of memory, and a search takes half the time.
+// It has no padding. So a map hashes a state as one piece of memory, and a search takes half the
+// time.
 type process struct {
 	list   roll
 	number uint8
@@ -397,7 +399,8 @@ func (m crowd) bad(s square) string {
 	return ""
 }
 
-// ends reports whether a process, or its list, has so high a number that nothing after it is looked at.
+// ends reports whether a process, or its list, has so high a number that nothing after it is looked
+// at.
 func (m crowd) ends(p process) bool {
 	end := uint8(4)
 	if m.n > 4 {
@@ -436,7 +439,8 @@ func (m crowd) show(s square) (text string) {
 	return text
 }
 
-// Whoever learns of whom, and when: those who expect each other found one cell, and all of them get into it.
+// Whoever learns of whom, and when: those who expect each other found one cell, and all of them get
+// into it.
 func TestExpect(t *testing.T) {
 	for _, c := range []struct {
 		name  string

@@ -6,10 +6,11 @@ import (
 	"github.com/chubbygo/chubby/internal/node/join"
 )
 
-// The world of founding: three pods whose nodes know each other's addresses. a has the smallest ID. Disks are numbered; the one
-// after a lost one has the next number, and so another server ID.
+// The world of founding: three pods whose nodes know each other's addresses. a has the smallest ID.
+// Disks are numbered; the one after a lost one has the next number, and so another server ID.
 
-// list is a founding list: three bits for the disk of each pod, and above them its number. A cell is named by its founding list.
+// list is a founding list: three bits for the disk of each pod, and above them its number. A cell
+// is named by its founding list.
 type list uint16
 
 const elsewhere list = 1<<15 | 0o777 // the cell of somebody else, with the same name
@@ -139,8 +140,8 @@ func (m founding) fate(s town, i int, emit emit[town]) {
 	}
 }
 
-// bears reports whether all cells can go on without disk i: those that had a leader, and those that may get one, because most disks
-// of their lists are bound to them.
+// bears reports whether all cells can go on without disk i: those that had a leader, and those that
+// may get one, because most disks of their lists are bound to them.
 func (s *town) bears(i int) bool {
 	fine := func(c cell) bool {
 		all, left, part := 0, 0, 0

@@ -44,8 +44,8 @@ func TestFounding(t *testing.T) {
 	}
 }
 
-// Whichever disks are lost or silent, and whenever their successors take their places, no term has two leaders and what was
-// committed stays. The search finds what goes wrong otherwise.
+// Whichever disks are lost or silent, and whenever their successors take their places, no term has
+// two leaders and what was committed stays. The search finds what goes wrong otherwise.
 func TestVoting(t *testing.T) {
 	const twoLeaders, lostEntry = "two leaders in one term", "a committed entry is lost"
 	for _, c := range []struct {

@@ -27,8 +27,9 @@ type outcome struct {
 	wrong         string // with the way there; "" = nothing
 }
 
-// search walks through all states that can be reached, nearest first, at most most of them. It stops at a bad one. Otherwise it
-// looks for one from which no way leads to a good one unless there is another fault: it would be stuck for ever.
+// search walks through all states that can be reached, nearest first, at most most of them. It
+// stops at a bad one. Otherwise it looks for one from which no way leads to a good one unless there
+// is another fault: it would be stuck for ever.
 func search[S comparable](m model[S], most int) (o outcome) {
 	seen := visited[S]{seed: maphash.MakeSeed(), number: make(map[uint64]int32)}
 	seen.find(m.first())
@@ -61,8 +62,8 @@ func search[S comparable](m model[S], most int) (o outcome) {
 	return o
 }
 
-// visited has all states that were reached, by their numbers. It finds them by a hash, because a map of the states themselves would have
-// each of them twice.
+// visited has all states that were reached, by their numbers. It finds them by a hash, because a
+// map of the states themselves would have each of them twice.
 type visited[S comparable] struct {
 	states []S
 	seed   maphash.Seed

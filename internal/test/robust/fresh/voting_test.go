@@ -10,8 +10,9 @@ import (
 	"github.com/chubbygo/chubby/internal/node/leadership"
 )
 
-// The world of a founded cell: raft with its elections, entries and changes of voters, while disks are lost and fresh ones take
-// their places. Servers 0, 1 and 2 are the first disks of a, b and c; 3 and 4 are fresh ones.
+// The world of a founded cell: raft with its elections, entries and changes of voters, while disks
+// are lost and fresh ones take their places. Servers 0, 1 and 2 are the first disks of a, b and c;
+// 3 and 4 are fresh ones.
 
 const (
 	serversMost = 5
@@ -66,8 +67,8 @@ type server struct {
 	backed uint8 // who votes for it in its term, a bit for each; 0 = it is no candidate
 }
 
-// termLeader is the leader of one term. Whatever it sends is a beginning of its log, so this stands for all its messages, late and
-// repeated ones too.
+// termLeader is the leader of one term. Whatever it sends is a beginning of its log, so this stands
+// for all its messages, late and repeated ones too.
 type termLeader struct {
 	leader uint8 // 1 + the server; 0 = none
 	leads  bool  // by its own belief
@@ -353,7 +354,8 @@ func (m voting) offer(s cellState, term uint8, then after) {
 	}
 }
 
-// grants asks the rule by which leaders replace members. That the old one is silent is all that they can know.
+// grants asks the rule by which leaders replace members. That the old one is silent is all that
+// they can know.
 func (s *cellState) grants(v uint8, old int) bool {
 	const after = time.Minute
 	id := func(i int) raft.ServerID { return raft.ServerID(fmt.Sprint(pods[s.server[i].pod], ".", i)) }

@@ -13,8 +13,8 @@ import (
 // process loses its leadership early. killServiceLeader checks how soon the next leader begins.
 
 const (
-	provedWithin = 4 * time.Second // how soon the next leader begins after a proof, even with an election of the cell
-	leaseAtLeast = 8 * time.Second // the least that is left of the default lease when its holder dies
+	crashFailoverLimit = 4 * time.Second // how soon the next leader begins after a proof, even with an election of the cell
+	leaseAtLeast       = 8 * time.Second // the least that is left of the default lease when its holder dies
 )
 
 // SocketOf implements lifeline.Network.
@@ -64,7 +64,7 @@ func (f *fleet) killServiceLeader() {
 	way := pick(f.rng, "proof", "late proof", "broken lifelines", "power cut")
 	f.countEvent("death with " + way)
 	f.logf("%s dies: %s", r, way)
-	least, most := time.Duration(0), provedWithin
+	least, most := time.Duration(0), crashFailoverLimit
 	how := killed
 	switch way {
 	case "late proof":

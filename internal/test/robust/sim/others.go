@@ -276,7 +276,7 @@ func (r *run) overloadNewHome(f Fault) bool {
 			observes <- struct{}{}
 		}
 	})
-	var others []*chubby.Client // one for each member
+	var others []*chubby.Client // a dialled client for each member
 	for i := range r.plan.Nodes {
 		c, err := r.dial(ctx, "filler", r.net.Host("filler"), i, 1)
 		if err != nil {

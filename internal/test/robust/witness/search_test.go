@@ -24,7 +24,8 @@ var seed = maphash.MakeSeed()
 
 func sum(w world) uint64 { return maphash.Comparable(seed, w) | 1 }
 
-// table keeps 63 bits of each state, and of the one before it: of a hundred million states two share theirs with a chance of 1 in 2000.
+// table keeps 63 bits of each state, and of the one before it: of a hundred million states two
+// share theirs with a chance of 1 in 2000.
 type table struct {
 	key, from []uint64
 	n         int

@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/witness"
 )
 
-// Servers 0 and 1 are the first disks of the two nodes, and 2 is a fresh one that takes the place of a lost disk. Two witnesses are the
-// register's, one after the other.
+// Servers 0 and 1 are the first disks of the two nodes, and 2 is a fresh one that takes the place
+// of a lost disk. Two witnesses are the register's, one after the other.
 //
 // All fields are single bytes, so that a state is hashed as one piece of memory.
 
@@ -23,7 +23,8 @@ const (
 
 var ids = [...]raft.ServerID{"", "witness/1", "witness/2"}
 
-// voters is a set of them: a bit for each server, and above them the number of the witness, 0 for none.
+// voters is a set of them: a bit for each server, and above them the number of the witness, 0 for
+// none.
 type voters uint8
 
 func (v voters) witness() uint8 { return uint8(v >> serversMost) }
@@ -152,7 +153,8 @@ func (m model) alone(s *server) bool {
 	return s.granted().In(ids[w], uint64(s.term))
 }
 
-// register is what stands in it. Its version is no part of the state: whoever wrote against another version has failed.
+// register is what stands in it. Its version is no part of the state: whoever wrote against another
+// version has failed.
 type register struct {
 	witness uint8 // 0 = it was lost
 	term    uint8
@@ -171,8 +173,8 @@ func (m model) seenBy(r register, i int, log *book) witness.Seen {
 	return witness.Seen{Term: uint64(r.term), Holder: r.holders.has(i) || covers, Only: r.holders == 1<<i}
 }
 
-// flight is what a server has written against the present version: a bit for each term, with the other holder if there is one. It may be
-// done at any moment, or never.
+// flight is what a server has written against the present version: a bit for each term, with the
+// other holder if there is one. It may be done at any moment, or never.
 type flight struct {
 	alone uint8
 	both  [serversMost]uint8
@@ -212,7 +214,8 @@ const (
 
 var broken = [...]string{"", "two leaders in one term", "an acknowledged entry is lost", "both go on alone", "a deposed leader would answer a read"}
 
-// model says how much may happen, and what is planted in it. What the rules themselves decide is planted in them.
+// model says how much may happen, and what is planted in it. What the rules themselves decide is
+// planted in them.
 type model struct {
 	terms, writes, crashes uint8
 	disks                  uint8 // that are lost, each with a fresh node in its place
@@ -347,7 +350,8 @@ func (m model) asks(w world, i int, term uint8, then emit, text string) {
 	then(w, text, i)
 }
 
-// claim has a server ask for the vote of the witness: a candidate for its term, and anybody for the next one, as a pre-vote does.
+// claim has a server ask for the vote of the witness: a candidate for its term, and anybody for the
+// next one, as a pre-vote does.
 func (m model) claim(w world, i int, then emit) {
 	s := &w.server[i]
 	v := s.log.voters()
@@ -459,7 +463,8 @@ func (w world) propose(i int, v voters, then emit, text string) {
 	then(w, text, i)
 }
 
-// change has a leader change the voters, one after the other, and only when the last change and an entry of its term are committed.
+// change has a leader change the voters, one after the other, and only when the last change and an
+// entry of its term are committed.
 func (m model) change(w world, i int, then emit) {
 	s := &w.server[i]
 	if s.done == 0 || s.log.n == logMost {
@@ -499,8 +504,8 @@ func (m model) change(w world, i int, then emit) {
 	}
 }
 
-// move has a leader give the fresh node a vote beside two nodes and the witness. Then the witness or
-// any other node goes.
+// move has a leader give the fresh node a vote beside two nodes and the witness. Then the witness
+// or any other node goes.
 func (m model) move(w world, i int, then emit) {
 	const fresh = 2
 	v := w.server[i].log.voters()
@@ -568,7 +573,8 @@ func (m model) store(w world, then emit) {
 	}
 }
 
-// arrive has a beginning of a leader's log arrive at another server, perhaps late. Raft sends nothing shorter than what both have.
+// arrive has a beginning of a leader's log arrive at another server, perhaps late. Raft sends
+// nothing shorter than what both have.
 func (m model) arrive(w world, term uint8, then emit) {
 	r := &w.terms[term]
 	l := int(r.leader) - 1
