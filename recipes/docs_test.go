@@ -370,6 +370,9 @@ func TestWishesForRequests(t *testing.T) {
 }
 
 func TestWishesForMany(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	node, ctx := openCell(t), within(t, time.Minute)
 	var c calls
 	var now, most atomic.Int32

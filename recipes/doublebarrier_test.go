@@ -148,6 +148,9 @@ func TestDoubleBarrierLeaveAgain(t *testing.T) {
 
 // Whenever the first Leave gives up, the second one tells what became of the round.
 func TestDoubleBarrierLeaveLate(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		a, b := others(cell.Index(cell.Leader()))
 		cell.Delay(time.Millisecond, time.Millisecond)

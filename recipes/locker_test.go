@@ -15,6 +15,9 @@ import (
 // Three schedulers whose clocks are apart by any part of the interval run a job once in each
 // interval, also when one of them dies.
 func TestLocker(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
 		const interval = 30 * time.Second
@@ -102,6 +105,9 @@ func TestLockerArguments(t *testing.T) {
 // A job that is due while the cell has no majority is left out, and does not begin when the cell is
 // back. The next run is another one.
 func TestLockerInOutage(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
 		k, err := recipes.NewLocker[recipes.Unlocker](cell.Node(0).Client, "/jobs", 90*time.Second)

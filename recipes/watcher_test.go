@@ -54,6 +54,9 @@ func TestWatcher(t *testing.T) {
 // An Update while the cell is away returns soon, since programs stand still meanwhile, and is told
 // when the cell is back.
 func TestWatcherInOutage(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
 		var calls atomic.Int32

@@ -82,6 +82,7 @@ const (
 // One follower of three has another state. It stops, the others go on, and it comes back as a new
 // member.
 func TestAuditFollower(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		wantAgreed(t, cell, nextMark(t, cell))
@@ -130,6 +131,7 @@ func TestAuditLeader(t *testing.T) {
 
 // Nobody can tell who is right: all stop, at once if all answer.
 func TestAuditSplit(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	for _, nodes := range []int{2, 4} {
 		t.Run(fmt.Sprintf("nodes=%d", nodes), func(t *testing.T) {
@@ -155,6 +157,7 @@ func TestAuditSplit(t *testing.T) {
 
 // Two of three differ while the third is down. It decides if it comes back in time; else both stop.
 func TestAuditWithoutThird(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	for _, back := range []bool{true, false} {
 		t.Run(fmt.Sprintf("back=%v", back), func(t *testing.T) {
@@ -187,6 +190,7 @@ func TestAuditWithoutThird(t *testing.T) {
 // A nonvoter is not asked for its opinion, but must have the voters' state all the same. A voter of
 // a release that does not know the question keeps nobody from going on.
 func TestAuditOthers(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		i := cell.Add(func(o *chubby.Options) { o.Nonvoter = true })
@@ -216,6 +220,7 @@ func TestAuditOthers(t *testing.T) {
 // leaders and new members, while everybody writes; in the end all must have been compared. A node
 // that stopped by itself fails the test.
 func TestAuditSchedules(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	first, total, entries := max(*histSeed, 1), uint64(1), uint64(3000)
 	if *long {

@@ -19,6 +19,7 @@ import (
 // both in the file, new certificates, the old one out of the file. Each time all streams break, so
 // that everybody has to prove anew who it is.
 func TestAuthorityReplaced(t *testing.T) {
+	skipIfShort(t)
 	dir := t.TempDir()
 	file := func(name string) string { return filepath.Join(dir, name) }
 	synctest.Test(t, func(t *testing.T) {

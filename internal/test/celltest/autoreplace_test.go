@@ -28,6 +28,7 @@ func addSpare(t *testing.T, cell *chubbytest.Cell) *chubby.Node {
 // only restarts is left alone, and so are all while nothing is wrong. A replaced node that comes
 // back learns that it was removed.
 func TestAutoReplace(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		spare := addSpare(t, cell)
@@ -74,6 +75,7 @@ func TestAutoReplace(t *testing.T) {
 // Of five voters two are dead. They are replaced one after the other, also if there is a second
 // node for it only later, and never are there more voters than one too many.
 func TestAutoReplaceTwo(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 5, func(t *testing.T, cell *chubbytest.Cell) {
 		addSpare(t, cell)
@@ -143,6 +145,7 @@ func TestAutoReplaceGoesOn(t *testing.T) {
 // Without a majority nothing changes, however long it takes; and without AutoReplace nothing ever
 // does.
 func TestAutoReplaceNot(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	for name, after := range map[string]time.Duration{"no majority": replaceAfter, "off": 0} {
 		t.Run(name, func(t *testing.T) {

@@ -75,6 +75,7 @@ func (c *narrowConn) Write(b []byte) (int, error) {
 // A leader whose heartbeats arrive and whose entries do not would keep a cell in which nothing can
 // be written. It gives way; but one whose line is merely slow does not.
 func TestLeaderThatIsOnlyHeardGivesWay(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	for name, lost := range map[string]bool{"lost": true, "slow": false} {
 		t.Run(name, func(t *testing.T) {
@@ -126,6 +127,7 @@ func TestLeaderThatIsOnlyHeardGivesWay(t *testing.T) {
 // A line loses what is large, and the others do not. The member at its end has it by another way,
 // and the leader stays.
 func TestNarrowLineToOneMember(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	at := new(atomic.Pointer[string])
 	journals := new(journals)
@@ -178,6 +180,7 @@ func smallLog(o *chubby.Options) { o.MaxLogBytes = 1 << 20 }
 // The leader's large packets are lost, and a member returns that needs a TLS handshake or a
 // snapshot. The other two are a majority with a good line, so the leader gives way.
 func TestNarrowLeaderGivesWayToAMemberThatReturns(t *testing.T) {
+	skipIfShort(t)
 	for name, option := range map[string]func(*chubby.Options){"handshake": withTLS, "snapshot": smallLog} {
 		t.Run(name, func(t *testing.T) {
 			at := new(atomic.Pointer[string])
@@ -253,6 +256,7 @@ func TestSnapshotGoesAroundANarrowLine(t *testing.T) {
 // program has all that it had: writes, reads, locks and their queue, watches, and what operators
 // ask; and the cell keeps its leader. When the line is back nobody needs the third.
 func TestBrokenLineToLeader(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	journals := new(journals)
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -369,6 +373,7 @@ func TestLargeWriteBetweenSlowMembers(t *testing.T) {
 // A snapshot takes longer over a slow line than the log lives. The new member needs no second one:
 // it goes on with the entries that were written meanwhile.
 func TestSnapshotOverSlowLineWhileWritten(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()

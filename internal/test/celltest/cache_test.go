@@ -381,6 +381,7 @@ func TestCacheEndsWithSession(t *testing.T) {
 // members and clients are cut off, frozen and crashed and leaders change. Everything must fit into
 // one order: a cached Get of the past would not.
 func TestCacheHistory(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	length := 25 * time.Second
 	if *long {

@@ -27,6 +27,14 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
+// skipIfShort marks a test that takes more than about a second under the race detector.
+func skipIfShort(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("slow")
+	}
+}
+
 // inBubble runs f on a cell of n nodes in fake time.
 func inBubble(t *testing.T, n int, f func(t *testing.T, cell *chubbytest.Cell), opts ...func(*chubby.Options)) {
 	t.Helper()
@@ -221,6 +229,7 @@ func TestReadDeposedLeader(t *testing.T) {
 }
 
 func TestFastGet(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		follower := others(3, cell.Index(cell.Leader()))[0]
@@ -253,6 +262,7 @@ func TestFastGet(t *testing.T) {
 // up, over a network that is slow in one direction and fast in the other by turns, and a follower's
 // memory is compared with what they had been told.
 func TestFastGetAge(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Leader()
@@ -380,6 +390,7 @@ func TestCloseEndsCalls(t *testing.T) {
 // The log stays below its limit while much more than that is written, and a node that was away for
 // all of it comes back by snapshot.
 func TestLogStaysBounded(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	const limit = 256 << 10
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

@@ -44,6 +44,7 @@ func TestChangesAtOnce(t *testing.T) {
 // A change that has to wait for another one is done in its turn, whoever asks for it, and refused
 // by nobody.
 func TestChangeWaitsForItsTurn(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	for name, change := range map[string]func(ctx context.Context, n *chubby.Node) error{
 		"remove":   func(ctx context.Context, n *chubby.Node) error { return n.RemoveMember(ctx, "n4") },

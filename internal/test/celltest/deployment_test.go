@@ -307,6 +307,7 @@ func TestDeploymentRestart(t *testing.T) {
 
 // Down to one at once, up to seven and ten, down to one again, to nothing, and up again.
 func TestDeploymentScales(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := deploy(t, "a", "b", "c")
@@ -335,6 +336,7 @@ func TestDeploymentScales(t *testing.T) {
 
 // Two of five are evicted at once, with and without Close.
 func TestDeploymentEvictions(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := deploy(t, "a", "b", "c", "d", "e")
@@ -392,6 +394,7 @@ func TestDeploymentPartialNames(t *testing.T) {
 // nobody founds beside the majority, and the one who is cut off does not give it up. After the cut
 // he learns that his place was given away.
 func TestDeploymentCut(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := deploy(t, "a", "b", "c")
@@ -456,6 +459,7 @@ func TestDeploymentMostKilled(t *testing.T) {
 // Two groups that are told of themselves alone found two cells, and each has a leader. When they
 // are told of each other the older cell ends.
 func TestDeploymentTwoCells(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		older := deploy(t, "a", "b", "c")
@@ -484,6 +488,7 @@ func TestDeploymentTwoCells(t *testing.T) {
 // once, and when it is quiet again one does, of a cell that has all three. -long makes half a
 // minute an hour, of twenty seeds; -seed chooses one.
 func TestDeploymentTrouble(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	seeds, last := []uint64{1}, 30*time.Second
 	if *long {

@@ -25,6 +25,7 @@ const fewDescriptors = "CHUBBY_FEW_DESCRIPTORS"
 // Clients that never go, as of a program that dials for each request and forgets to close, do not
 // keep members out.
 func TestMembersGetInBesideClients(t *testing.T) {
+	skipIfShort(t)
 	if os.Getenv(fewDescriptors) != "" {
 		liveWithFewDescriptors()
 	}

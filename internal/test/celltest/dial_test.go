@@ -19,6 +19,7 @@ import (
 // home; then that is, and the first is home again, on the same stream; and so on. The watch misses
 // nothing.
 func TestDialHomeAgain(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.CutClients(2) // so that the home is one of two
@@ -161,6 +162,7 @@ func TestDialMembersCrash(t *testing.T) {
 // While all members are frozen in turn, or cut off from the client or from each other, a client has
 // a home that answers most of the time, and a change of the cell leader loses no session of 50.
 func TestDialLeaderChange(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		const clients = 20
@@ -236,6 +238,7 @@ func TestDialMissedGrant(t *testing.T) {
 // While the cell has no leader, a client with a session, a watch and a waiting call says little,
 // for there may be thousands of them, and what they say keeps a busy cell from its election.
 func TestDialQuietWithoutLeader(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		var said atomic.Int64
@@ -357,6 +360,7 @@ func TestDialRetriesOpeningSession(t *testing.T) {
 
 // What a call that got no answer tells: certainly nothing happened, or perhaps.
 func TestDialOutcomes(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		c, few, closing := cell.Dial(), cell.DialWith(func(o *chubby.DialOptions) { o.MaxRetries = 3 }), cell.Dial()
@@ -465,6 +469,7 @@ func TestDialLease(t *testing.T) {
 // A watch of many clients at a tree that is deleted at once is told of each entry, though the
 // answer takes many frames.
 func TestDialLargeAnswers(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Dial()

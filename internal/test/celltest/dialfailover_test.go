@@ -161,6 +161,7 @@ func (d dialCount) Dial(ctx context.Context, addr string) (net.Conn, error) {
 // After all members were away, each client comes back by one of them and works, and dials the
 // others later: a crowd has a third of the handshakes in its way.
 func TestClientsComeBackByOneMember(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		const clients = 20

@@ -17,6 +17,7 @@ import (
 // TestHistoryDialled is TestHistory with most callers behind dialled Clients, while members crash,
 // stand still and are cut off from each other and from the clients.
 func TestHistoryDialled(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	seeds, length := []uint64{1}, 30*time.Second
 	if *long {
@@ -46,6 +47,7 @@ func TestHistoryDialled(t *testing.T) {
 
 // TestHistoryOfLocksDialled is TestHistoryOfLocks with callers behind dialled Clients too.
 func TestHistoryOfLocksDialled(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	seeds, length := []uint64{1}, 20*time.Second
 	if *long {

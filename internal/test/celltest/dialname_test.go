@@ -14,6 +14,7 @@ import (
 // them is silent, is apart from the others, or is replaced: it finds the next one in time for its
 // session, whose lease is short.
 func TestDialName(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := deploy(t, "a0", "a1", "a2")

@@ -56,6 +56,7 @@ func manyAddrs(n int) (list []string) {
 // A cell without enough members, of another name, or of another secret, is told at once or when
 // time or tries are over.
 func TestDialRefused(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	secret := []byte(strings.Repeat("s", 32))
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

@@ -213,6 +213,7 @@ func refusal(err error) error {
 // TestOpenDamagedSnapshot damages what is looked at last when a directory is opened, when the store
 // is there already. That must not stop a node which is not.
 func TestOpenDamagedSnapshot(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	images, _ := diskHistory(t, t.TempDir())
 	image, dir := images["closed"], t.TempDir()
@@ -244,6 +245,7 @@ func TestOpenDamagedSnapshot(t *testing.T) {
 // TestRecoverDamagedEnd damages what a killed node had acknowledged last. Nobody forgets that
 // without a word; but whoever has only this node left may go on without it.
 func TestRecoverDamagedEnd(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	images, want := diskHistory(t, t.TempDir())
 	image, dir := images["killed"], t.TempDir()

@@ -121,6 +121,7 @@ func TestRunLeaderPauses(t *testing.T) {
 // once, no candidate runs fn twice at once although its fn is slow to return, each comes back, and
 // later leaderships have greater generations.
 func TestRunLeaderGoesOn(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		var mu sync.Mutex
@@ -393,6 +394,7 @@ func TestRunLeaderOverloaded(t *testing.T) {
 // in the queue. A call on the Client does not slip into a new session, at the end of the queue,
 // unnoticed.
 func TestWaitEndsWithSession(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		first := mustLock(t, cell.Node(1), "/e")

@@ -50,6 +50,7 @@ func TestHealthyCellHasQuorum(t *testing.T) {
 // A dialled client is told the same, without a question after its ctx has ended: another one, which
 // caches what is written, is not heard any more. When there is no majority, it still hears of that.
 func TestHealthyCellHasQuorumForClients(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		var mute atomic.Bool

@@ -136,6 +136,7 @@ func TestOneCertificateForAllReplicas(t *testing.T) {
 // fresh, too, and makes another list. Whatever they do then, all three must get into one cell
 // without anybody's help.
 func TestVolumeLostWhileFounding(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3, calm)

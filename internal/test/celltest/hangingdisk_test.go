@@ -15,6 +15,7 @@ import (
 // program's log lies on it. The node stops, and a program that waits for Done must learn of it, and
 // be able to close the node.
 func TestDoneWithHangingDisk(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log := newHungLog()

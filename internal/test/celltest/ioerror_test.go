@@ -246,6 +246,7 @@ func liveWithErrors(dir string) {
 // is: an entry, a vote, a snapshot, a deletion. The node stops with that error or lives with it,
 // the others go on, and when the disk is mended all three have everything that was acknowledged.
 func TestIOErrorInCell(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	step := 13
 	if *long {

@@ -22,6 +22,7 @@ func pastText(past []chubby.PastEvent) string {
 // A holder of a lock dies while another waits. Each node tells how long that took, who leads now
 // and who did, and the cell leader who was silent and what was written.
 func TestLastHour(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Index(cell.Leader())

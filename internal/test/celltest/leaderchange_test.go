@@ -105,6 +105,7 @@ func TestVoteForAStranger(t *testing.T) {
 // A leader that was cut off, replaced and removed learns it when it can reach one of the others,
 // also if those have no leader at first.
 func TestRemovedWhileCutOff(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		gone := cell.Index(cell.Leader())

@@ -41,6 +41,7 @@ func wantStopped(t *testing.T, cell *chubbytest.Cell, i int) {
 // them. A node that goes back to the old release stops, and says why; so does one of the old
 // release that is taken in.
 func TestLevels(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	levels := map[string]uint32{}
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

@@ -54,6 +54,7 @@ func (r *reading) write(n *chubby.Node, value int64) {
 // others are quick to elect: by their heartbeat they would have a new leader long before the old
 // one's lease is over. Clocks run as differently as they may.
 func TestLocalReadsEnd(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	quick := func(o *chubby.Options) {
 		o.HeartbeatTimeout = 40 * time.Millisecond

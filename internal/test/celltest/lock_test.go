@@ -342,6 +342,7 @@ func TestJeopardy(t *testing.T) {
 }
 
 func TestLockDelay(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		l := mustLock(t, cell.Node(0), "/d", chubby.LockDelay(time.Minute))
@@ -464,6 +465,7 @@ func TestElection(t *testing.T) {
 
 // An idle session costs no log entry.
 func TestKeepAliveIsNotInTheLog(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		l := mustLock(t, cell.Node(0), "/idle")
@@ -545,6 +547,7 @@ func TestCampaignRefused(t *testing.T) {
 
 // LockInfo names every holder with its session, and tells who waits and what shuts the lock.
 func TestLockInfo(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		info := func() chubby.LockInfo {
@@ -606,6 +609,7 @@ func TestLockInfo(t *testing.T) {
 // Two Lock calls of one session exclude each other like those of two, and each Unlock is of its own
 // grant.
 func TestCallsOfOneSessionExclude(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		s, err := cell.Node(0).NewSession(t.Context(), chubby.SessionOptions{})
@@ -689,6 +693,7 @@ func TestCancelMeetsGrant(t *testing.T) {
 // are over: no sooner, and hardly later. A change of the cell leader meanwhile costs one full
 // lease.
 func TestHolderLost(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	const lease, delay = 12 * time.Second, 7 * time.Second
 	const counted = lease + lease/100 + lease/10 // what the cell counts

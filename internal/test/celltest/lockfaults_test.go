@@ -18,6 +18,7 @@ import (
 // With clocks that are wrong by all that is allowed, in every combination, an isolated holder knows
 // before the lock goes to another, and the lock goes to another within the bound.
 func TestClockRates(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	const lease, most = 12 * time.Second, 10_000
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -285,6 +286,7 @@ func (r *resource) write(s chubby.Sequencer) {
 // resource its write is refused; without one it is taken, in this very schedule, which is why the
 // run without it must fail.
 func TestOnlyTheFenceSpeaks(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	const rounds = 3
 	for _, guard := range []*fence.Guard{nil, new(fence.Guard)} {

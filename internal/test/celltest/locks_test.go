@@ -28,6 +28,7 @@ func locksOf(t *testing.T, c *chubby.Client, prefix string) (paths []string) {
 // Goal: Locks gives each lock that is held or awaited at and below its prefix once, in order, in
 // however many parts.
 func TestLocks(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx := within(t, 10*time.Minute)
@@ -74,6 +75,7 @@ func TestLocks(t *testing.T) {
 // Goal: who waits can say how many are ahead, who holds the lock, and for how long; a member that
 // has just started says that it may be longer, and never that it is shorter.
 func TestLockInfoTells(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx := within(t, 24*time.Hour)

@@ -71,6 +71,7 @@ func (j *journals) tells(t *testing.T, what, id string, want ...string) {
 // The lines of a failover tell who was lost, who leads now, and how many may still be lost; no
 // others come between them. They are as many when the leader hands over, less its silence.
 func TestLogOfFailover(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	var logs journals
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -114,6 +115,7 @@ func TestLogOfFailover(t *testing.T) {
 // A member that is down for an hour is worth a few lines, at the leader and nowhere else, and a
 // cell without a majority too.
 func TestLogOfAnHour(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	var logs journals
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -195,6 +197,7 @@ func TestLogOfExpiredHolder(t *testing.T) {
 // Who leads an application and is cut off tells that, who waits tells for whom, and who is back in
 // time tells that too.
 func TestLogOfLostLock(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	var logs journals
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -285,6 +288,7 @@ func TestLogOfReplacement(t *testing.T) {
 // A member that waits for the others names them at once, after 1 and 10 minutes and each hour:
 // silence costs whoever looks an hour.
 func TestLogOfWaiting(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	var logs journals
 	synctest.Test(t, func(t *testing.T) {

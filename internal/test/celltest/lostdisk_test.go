@@ -88,6 +88,7 @@ func TestRefusedDiskKeepsNoPlace(t *testing.T) {
 // Without AutoReplace a person decides, once a fresh disk asks. Until then nothing is removed, and
 // nobody who answers is.
 func TestReplaceMember(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
@@ -145,6 +146,7 @@ func TestNoReplacementWithoutMajority(t *testing.T) {
 // disk is lost, that cell still calls it, and it stops: else there would be two cells of one name,
 // and clients in both.
 func TestFoundedBesideItsCell(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")

@@ -117,6 +117,7 @@ func TestMaxHoldOfUnreachableHolder(t *testing.T) {
 // A new cell leader has not heard of the grant. The next KeepAlive tells it, and it counts from
 // there.
 func TestMaxHoldOverLeaderChange(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	const hold = 50 * time.Second
 	inBubble(t, 5, func(t *testing.T, cell *chubbytest.Cell) {

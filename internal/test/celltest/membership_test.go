@@ -195,6 +195,7 @@ func TestGrowAndShrinkUnderLoad(t *testing.T) {
 // All three first members are replaced, one after the other, under load. No write is lost, and a
 // session on a node that stays, with its lock, lives through all of it.
 func TestRollingReplacement(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		app := cell.Node(cell.Add(func(o *chubby.Options) { o.Nonvoter = true }))
@@ -231,6 +232,7 @@ func TestRollingReplacement(t *testing.T) {
 // Who was taken in a moment ago has not been silent for as long as the cell leader leads: an alarm
 // would stand on that.
 func TestNewMemberIsNotSilent(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		time.Sleep(time.Minute)
@@ -581,6 +583,7 @@ func TestJoinIsRetried(t *testing.T) {
 
 // While one change is under way another one is refused, with what it waits for.
 func TestOneChangeAtATime(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Node(cell.Add(func(o *chubby.Options) { o.Nonvoter = true }))

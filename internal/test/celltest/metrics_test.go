@@ -137,6 +137,7 @@ func TestStatusWhileWaiting(t *testing.T) {
 
 // The life of a cell, as its figures tell it.
 func TestMetricsTell(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Leader()

@@ -277,6 +277,7 @@ func TestFounding(t *testing.T) {
 
 // Crash nodes at every moment of founding: in the end there is one cell.
 func TestFoundingCrashes(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	for step := range 25 {
 		inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -364,6 +365,7 @@ func TestAloneAtOnce(t *testing.T) {
 }
 
 func TestPeersDiffer(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	peers := freePeers(t, 3)
 	a, err := chubby.Open(chubby.Options{ID: "n0", Listen: peers["n0"], Peers: map[string]string{"n0": peers["n0"], "n1": peers["n1"]}, StartAttempts: 4, StartInterval: 100 * time.Millisecond})
@@ -515,6 +517,7 @@ func TestCloseWhileStarting(t *testing.T) {
 // The disk of a busy cell leader fails, at any moment of its sending: it stops all the same, and
 // Close ends.
 func TestStorageFaultUnderLoad(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		for i := range 3 {

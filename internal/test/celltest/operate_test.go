@@ -201,6 +201,7 @@ func TestProbeWithoutCell(t *testing.T) {
 
 // A backup over a dialled Client is that of a node, and one that is cut off is an error.
 func TestDialledBackup(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		value := bytes.Repeat([]byte("0123456789"), 20_000)

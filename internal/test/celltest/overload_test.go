@@ -18,6 +18,7 @@ import (
 // answer: neither is overload. There is an end to it; who comes later is refused, at once, with
 // nothing done. What frees something goes first.
 func TestBurst(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	const most = 1024 + 4096 // on their way, and waiting for a place
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -77,6 +78,7 @@ func TestBurst(t *testing.T) {
 // Writes that come through a follower wait behind the leader's own. When many large ones come on
 // both, those of the follower are not to get the crumbs.
 func TestFollowersShare(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Leader()
@@ -152,6 +154,7 @@ func TestGivenUpCallsLeave(t *testing.T) {
 // whose calls do so too, and with many, which meet in their node. Dialled clients do not know of
 // each other; once they have settled, what they cannot bring to the cell is refused at once too.
 func TestOverload(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	for _, c := range []struct {
 		sessions int
@@ -165,9 +168,6 @@ func TestOverload(t *testing.T) {
 		{sessions: 100, disk: 50 * time.Millisecond, patience: time.Second},
 		{sessions: 4, disk: 25 * time.Millisecond, patience: 2 * time.Second, dialled: true, settle: time.Second / 2},
 	} {
-		if c.dialled && testing.Short() {
-			continue // 50,000 calls over the network
-		}
 		sessions := c.sessions
 		t.Run(fmt.Sprintf("sessions=%d,dialled=%v", sessions, c.dialled), func(t *testing.T) {
 			inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

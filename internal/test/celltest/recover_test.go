@@ -32,6 +32,7 @@ func lostQuorum(t *testing.T, cell *chubbytest.Cell) (old fence.Sequencer, seen 
 // The survivor of a lost quorum goes on alone, with everything it had. The old members, should they
 // come back, are another cell: nothing passes between them, and a resource tells the two apart.
 func TestRecover(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	disks := make(map[string]*hook.Disk)
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -94,6 +95,7 @@ func TestRecover(t *testing.T) {
 // A dialled client closes its sessions once a majority of its addresses leads to the new epoch, and
 // goes on with new ones. A watch of it that would go on from the old epoch ends.
 func TestRecoverMeetsClient(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	disks := make(map[string]*hook.Disk)
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

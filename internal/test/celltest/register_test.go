@@ -14,6 +14,7 @@ import (
 // next one. Its old file must not be in the way: the cell, whose count of the lease ends later, has
 // it still.
 func TestRegisterAgain(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	cutOff := func(cell *chubbytest.Cell) {
 		for i := range 3 {
@@ -66,6 +67,7 @@ func TestRegisterAgain(t *testing.T) {
 // a LockDelay, which no client may cut short: the next session begins after its end, however long
 // the cell was away.
 func TestRegisterAfterClose(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	for name, lose := range map[string]func(t *testing.T, s *chubby.Session){
 		"closed": func(t *testing.T, s *chubby.Session) {
@@ -116,6 +118,7 @@ func TestRegisterAfterClose(t *testing.T) {
 // A client that opens its next session ends the lost one early, but not one with a LockDelay:
 // requests of its holder may be on their way, and the delay is for them.
 func TestNextSessionKeepsLockDelay(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		client := cell.DialWith(func(o *chubby.DialOptions) { o.GracePeriod = -1 })

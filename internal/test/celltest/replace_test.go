@@ -60,6 +60,7 @@ func TestReplacingMachinesOneByOne(t *testing.T) {
 // While a machine is being replaced, from the moment at which its new disk asks to the one at which
 // it votes, nobody's verdict is HEALTHY.
 func TestReplacementIsNotHealthy(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3, func(o *chubby.Options) { o.AutoReplace = 12 * time.Second })
@@ -89,6 +90,7 @@ func TestReplacementIsNotHealthy(t *testing.T) {
 // A dialled Client replaces a member that lost its disk. It is told at once what is waited for, a
 // new cell leader is asked again, and who gives up hears what was lacking.
 func TestDialledReplaceMember(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Dial()

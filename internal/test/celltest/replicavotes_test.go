@@ -173,6 +173,7 @@ func TestCrashingVersionGetsNoMajority(t *testing.T) {
 
 // A trial lasts 10 s from the start of the process, also across elections and beside seven voters.
 func TestTrialEnds(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	for _, replicas := range []int{1, 7} {
 		synctest.Test(t, func(t *testing.T) {
@@ -272,6 +273,7 @@ func TestDemotedVoterVotesAgain(t *testing.T) {
 
 // All voters are closed at once, and so is the first nonvoter. The nonvoters that stay carry on.
 func TestVotersLeaveToAnHeir(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, blue := runReplicas(t, 7)

@@ -17,6 +17,7 @@ import (
 // log entry, the release that makes it; one from the middle that gives up is one more, and the
 // others do not notice.
 func TestLongQueueOfCalls(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	waiters, step := 1200, 100
 	if *long {
@@ -86,6 +87,7 @@ func heap() uint64 {
 // Thousands of sessions, most of them on one node, with many locks, live through the loss of the
 // cell leader. With -long they are more than the 8,190 that fit into one frame of a KeepAlive.
 func TestFailoverWithManySessions(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	sessions, each := 1000, 3
 	if *long {

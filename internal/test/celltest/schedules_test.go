@@ -39,6 +39,7 @@ var schedules = flag.Int("schedules", 0, "how many random schedules TestSchedule
 // A seed fixes workload and faults. How the goroutines inside a node interleave it does not fix, so
 // a failure may need several runs of its seed to come back.
 func TestSchedules(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	first, total := *histSeed, *schedules
 	if total == 0 {

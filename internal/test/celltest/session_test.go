@@ -96,6 +96,7 @@ func TestStalledLeaderExpiresNothing(t *testing.T) {
 // timers run. Sessions that renew at the new leader stay, the old one does not even decide to end
 // them, and its own is not renewed by itself.
 func TestStaleLeaderFreesNothing(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	var disks [3]struct {
 		sync.Mutex
@@ -231,6 +232,7 @@ func TestFullWindow(t *testing.T) {
 // here for a client that is cut off and caches what it changes. The calls that find no room do not
 // fill the log meanwhile with asking for some.
 func TestFullWindowOfLargeAnswers(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Leader()
@@ -287,6 +289,7 @@ func TestOpeningCountsFromSending(t *testing.T) {
 
 // The shortest lease is kept, and what is shorter is refused.
 func TestShortestLease(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		s, err := cell.Node(0).NewSession(t.Context(), chubby.SessionOptions{Lease: time.Second})
@@ -395,6 +398,7 @@ func TestStates(t *testing.T) {
 
 // The default session is replaced after it expired; a lock of the old one is gone.
 func TestDefaultSessionIsReplaced(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Node(0)

@@ -18,6 +18,7 @@ import (
 // The program around a node takes each file descriptor that becomes free. Snapshots fail, and the
 // node lives on. The test runs in a process of its own, because the limit holds for all of it.
 func TestNodeOutlivesALackOfDescriptors(t *testing.T) {
+	skipIfShort(t)
 	if os.Getenv(fewDescriptors) == "" {
 		child := exec.Command(os.Args[0], "-test.run=^TestNodeOutlivesALackOfDescriptors$")
 		child.Env = append(os.Environ(), fewDescriptors+"=1")

@@ -68,6 +68,7 @@ func TestHolderIsToldThoughLoggerHangs(t *testing.T) {
 
 // A cell elects leaders, answers, and stops in good order while the loggers of all its nodes hang.
 func TestCellWorksThoughLoggersHang(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log := newHungLog()

@@ -139,6 +139,7 @@ func TestNoSpaceReserve(t *testing.T) {
 // A leader without room hands over to a voter with room that has caught up, and to no other. If
 // there is none it stays.
 func TestNoSpaceHandsOver(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		old := cell.Index(cell.Leader())
@@ -184,6 +185,7 @@ func TestNoSpaceHandsOver(t *testing.T) {
 
 // A voter with room that is behind does not get the leadership before it has caught up.
 func TestNoSpaceWaitsForTheLagging(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		old := cell.Index(cell.Leader())
@@ -228,6 +230,7 @@ func TestNoSpaceOnDisk(t *testing.T) {
 // A cell fills its disk by itself. When that is deleted it goes on, without a restart and though
 // nothing is written meanwhile: what the snapshots took is given back.
 func TestNoSpaceByItself(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	dir := t.TempDir()
 	var disk atomic.Int64 // its size

@@ -154,6 +154,7 @@ func TestNonvoter(t *testing.T) {
 
 // A nonvoter that does not keep up gets no vote, and AddVoter says what it waited for.
 func TestVoteOnlyWhenCaughtUp(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		i := cell.Add(func(o *chubby.Options) { o.Nonvoter = true })

@@ -38,6 +38,7 @@ func endOf(t *testing.T, c *chubby.Client, path string) time.Time {
 // A file ends after its TTL, and not before, however fast the clocks of the cell leaders are and
 // however often those change. What the changes cost is told in the documentation of CreateOptions.
 func TestTTLOverLeaderChanges(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	const ttl = 90 * time.Second
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -63,6 +64,7 @@ func TestTTLOverLeaderChanges(t *testing.T) {
 // What was decided about a file says nothing about another one at its path, a held lock keeps its
 // file, and a cache drops it.
 func TestTTLOfOthers(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	const ttl = 10 * time.Second
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

@@ -264,6 +264,7 @@ func listBriefs(events []chubby.Event) []string {
 // empty tree, gives the tree that there is in the end, each acknowledged revision once, and a
 // narrower watch exactly its part of it.
 func TestWatchModel(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	seeds := []uint64{1, 2}
 	if *long {

@@ -57,6 +57,13 @@ func (r *register) change(f func()) {
 	f()
 }
 
+// current returns a copy of the register's value.
+func (r *register) current() []byte {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.value)
+}
+
 // note is the value that the nodes keep in it.
 type note struct {
 	Cell, Witness string
@@ -267,7 +274,7 @@ func TestWitnessLost(t *testing.T) {
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
 		old := r.note(t)
-		for _, value := range [][]byte{nil, slices.Clone(r.value)} {
+		for _, value := range [][]byte{nil, r.current()} {
 			before := r.note(t).Witness
 			r.change(func() { r.value, r.writes = value, r.writes+1 })
 			for end := time.Now().Add(time.Minute); r.note(t).Witness == "" || r.note(t).Witness == before || r.note(t).Witness == old.Witness; time.Sleep(time.Second) {

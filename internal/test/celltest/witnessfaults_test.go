@@ -58,7 +58,7 @@ func TestWitnessSetBackWhileAlone(t *testing.T) {
 	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
-		old := r.value
+		old := r.current()
 		cell.Crash(1)
 		mustSet(t, cell.Node(0), "/a", "1")
 		r.change(func() { r.value, r.writes = old, r.writes+1 })

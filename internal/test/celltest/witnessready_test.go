@@ -198,6 +198,7 @@ func TestWitnessIsAddedNodeByNode(t *testing.T) {
 // A node that may read the register and not write it says so before it has to take over: at its
 // start, and when it loses the right later.
 func TestWitnessReadOnly(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	for _, restart := range []bool{true, false} {
 		inPair(t, func(t *testing.T, p testPair) {
@@ -258,6 +259,7 @@ func TestWitnessSlowerNode(t *testing.T) {
 
 // Restarts that are more than a minute apart are no flapping: the node counts again at once.
 func TestWitnessRareRestarts(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
 		for range 5 {

@@ -14,6 +14,7 @@ import (
 // Both nodes tell who has everything, and since when. One that returns alone says which disk must
 // not be thrown away.
 func TestWitnessStatus(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {
@@ -87,6 +88,7 @@ func TestWitnessForgotten(t *testing.T) {
 // A register that is away for an hour while both nodes live is worth a line on each, and nothing
 // else happens.
 func TestLogOfAnHourWithoutRegister(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	var logs journals
 	r := &register{takes: 5 * time.Millisecond}
@@ -110,6 +112,7 @@ func TestLogOfAnHourWithoutRegister(t *testing.T) {
 // Who goes on alone is told once, and that both have everything. A register that was set back is an
 // error.
 func TestLogOfWitness(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	var logs journals
 	r := &register{takes: 5 * time.Millisecond}
@@ -135,7 +138,7 @@ func TestLogOfWitness(t *testing.T) {
 			t.Errorf("%s was away, and the leader tells\n%s", b, strings.Join(got, "\n"))
 		}
 
-		old := slices.Clone(r.value)
+		old := r.current()
 		mustSet(t, cell.Node(leader), "/a", "1")
 		cell.Crash(1 - leader)
 		time.Sleep(10 * time.Second)

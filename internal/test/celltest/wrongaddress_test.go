@@ -18,6 +18,7 @@ import (
 // Clients, old and new ones, stay with the cell to which the others of their addresses lead, and
 // say once what they found. When the member is back they go there again.
 func TestStrayAddress(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		var log warnings
@@ -114,6 +115,7 @@ func (w *warnings) Handle(_ context.Context, r slog.Record) error {
 // with the same name. It joins neither and says which they are; when the stranger has gone it joins
 // the one that is left.
 func TestJoinWithStrayAddress(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		var net *memnet.Host
