@@ -113,7 +113,7 @@ func (h *holders) count() (lost, shaken int) {
 	h.cancel()
 	h.wg.Wait()
 	for _, l := range h.locks {
-		if l.Err() != nil {
+		if l.GoneReason() != nil {
 			lost++
 		}
 	}

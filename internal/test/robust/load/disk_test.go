@@ -132,8 +132,8 @@ func TestLeadersDisk(t *testing.T) {
 			t.Errorf("a write waited %v for another leader", longest)
 		}
 		for i, l := range locks {
-			if l.Err() != nil {
-				t.Errorf("lock %d: %v", i, l.Err())
+			if l.GoneReason() != nil {
+				t.Errorf("lock %d: %v", i, l.GoneReason())
 			}
 		}
 	})
