@@ -131,7 +131,9 @@ func copyEntries(from io.ReaderAt, run []*foundEntry, to raft.LogStore) error {
 		e := found.entry
 		if e == nil {
 			b := make([]byte, found.size)
-			if _, err := from.ReadAt(b, found.at); err != nil {
+			// The scan took bytes past the end of a truncated file for zeros, and the entry's
+			// checksum was right with them.
+			if _, err := from.ReadAt(b, found.at); err != nil && !errors.Is(err, io.EOF) {
 				return err
 			}
 			e, _ = parseBoltEntry(b) // it parsed before, and Open verifies it again
