@@ -1,10 +1,8 @@
-package chubby_test
+package celltest
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"log"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -94,28 +92,4 @@ func TestChildren(t *testing.T) {
 			}
 		}
 	})
-}
-
-// A directory of any size is read without having all of it in memory.
-func ExampleClient_Children() {
-	ctx := context.Background()
-	node, err := chubby.Open(chubby.Options{})
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer node.Close()
-	for _, name := range []string{"b", "a", "c"} {
-		if _, err := node.Set(ctx, "/jobs/"+name, nil); err != nil {
-			log.Fatal(err)
-		}
-	}
-	for e, err := range node.Children(ctx, "/jobs", chubby.ListOptions{After: "/jobs/a"}) {
-		if err != nil {
-			log.Fatal(err)
-		}
-		fmt.Println(e.Path)
-	}
-	// Output:
-	// /jobs/b
-	// /jobs/c
 }
