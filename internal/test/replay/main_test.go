@@ -1,0 +1,84 @@
+package main
+
+import (
+	"flag"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+var long = flag.Bool("long", false, "compile the edited standard library, and run tests with it")
+
+// findSupportedToolchain skips the test if the installed Go cannot replay.
+func findSupportedToolchain(t *testing.T) toolchain {
+	t.Helper()
+	tools, err := findToolchain()
+	if err == nil {
+		err = tools.checkSupport()
+	}
+	if err != nil {
+		t.Skip(err)
+	}
+	return tools
+}
+
+// runChecks runs the command on the package testdata/check, and returns what it printed.
+func runChecks(t *testing.T, own []string, testFlags ...string) (string, error) {
+	t.Helper()
+	findSupportedToolchain(t)
+	if !*long {
+		t.Skip("it compiles the standard library, so it needs -long")
+	}
+	args := append(append(append([]string{"run", "."}, own...), "./testdata/check"), testFlags...)
+	out, err := exec.Command("go", args...).CombinedOutput()
+	return string(out), err
+}
+
+func TestBubblesRepeat(t *testing.T) {
+	out, err := runChecks(t, []string{"-twice"}, "-count=4", "-run=TestCases")
+	if err != nil || strings.Contains(out, "may not repeat") {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+// Some seeds find a race, and such a seed finds it again when it runs alone.
+func TestFailureRepeats(t *testing.T) {
+	out, _ := runChecks(t, nil, "-count=100", "-run=TestLostUpdate")
+	found := regexp.MustCompile(`replay: -seed (\d+),.*`).FindAllStringSubmatch(out, -1)
+	if len(found) == 0 || len(found) == 100 {
+		t.Fatalf("%d of 100 seeds failed, want some\n%s", len(found), out)
+	}
+	last := found[len(found)-1]
+	out, err := runChecks(t, []string{"-seed", last[1]}, "-run=TestLostUpdate")
+	if err == nil || !strings.Contains(out, last[0]) {
+		t.Errorf("want a failure with %q, got %v\n%s", last[0], err, out)
+	}
+}
+
+func TestUnsupportedGoIsNamed(t *testing.T) {
+	known, empty := knownVersions[0]+".3", t.TempDir()
+	for want, tools := range map[string]toolchain{
+		"this is go1.99.0, and replay knows only": {empty, "go1.99.0", "cache"},
+		"this is devel go1.99-abc":                {empty, "devel go1.99-abc", "cache"},
+		"GOTOOLCHAIN has downloaded " + known:     {filepath.Join("cache", "toolchain"), known, "cache"},
+		"runtime/proc.go has nothing like":        {empty, known + " X:jsonv2", "cache"},
+	} {
+		if _, err := tools.editLibrary(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%+v: %v, want %q", tools, err, want)
+		}
+	}
+}
+
+func TestCompareTraces(t *testing.T) {
+	const a, b, c = "x.go:1: replay: A, trace 0a\n", "replay: B, trace 0b\n", "replay: B, trace 0c\n"
+	if n, err := compareTraces(a+"ok 1s\n"+b, b+a+"ok 2s\n"); n != 2 || err != nil {
+		t.Errorf("the same traces in another order: %d, %v", n, err)
+	}
+	for _, outputs := range [][2]string{{a + b, a + c}, {a + b, a}, {a, a + b}, {a + a + b, a + b + b}, {"ok", "ok"}} {
+		if _, err := compareTraces(outputs[0], outputs[1]); err == nil {
+			t.Errorf("%q count as equal", outputs)
+		}
+	}
+}

@@ -1,0 +1,160 @@
+// Package check has a bubble for each thing that differs from run to run without replay.
+package check
+
+import (
+	crand "crypto/rand"
+	"fmt"
+	"hash/crc32"
+	"hash/maphash"
+	"iter"
+	oldrand "math/rand"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+var (
+	garbage atomic.Pointer[[]byte]
+	pid     = os.Getpid() // the real one, which a bubble does not see
+)
+
+// disturb takes another time and leaves another heap in each process.
+func disturb() {
+	for range pid%7 + 1 {
+		b := make([]byte, 1<<20+pid%4096)
+		garbage.Store(&b)
+		crc32.ChecksumIEEE(b)
+	}
+}
+
+var cases = map[string]func(t *testing.T, note func(...any)){
+	"select": func(_ *testing.T, note func(...any)) {
+		closed := make(chan int)
+		close(closed)
+		select {
+		case <-closed:
+			note("first")
+		case <-closed:
+			note("second")
+		}
+	},
+	"timers": func(_ *testing.T, note func(...any)) { time.Sleep(time.Second) },
+	"random": func(_ *testing.T, note func(...any)) {
+		note(rand.Uint64(), oldrand.Uint64(), crand.Text(), maphash.String(maphash.MakeSeed(), "a"))
+	},
+	"maps": func(t *testing.T, note func(...any)) {
+		names, pointers, boxes, shared := map[string]int{}, map[*int]int{}, map[any]int{}, new(sync.Map)
+		for i := range 2000 {
+			if i%500 == 0 {
+				disturb()
+			}
+			names[fmt.Sprint(i)], pointers[&i], boxes[&i] = i, i, i
+			shared.Store(fmt.Sprint(i), i)
+		}
+		var order []int
+		for _, i := range names {
+			order = append(order, i)
+		}
+		for p, i := range pointers {
+			order = append(order, i)
+			delete(pointers, p)
+		}
+		for _, i := range boxes {
+			order = append(order, i)
+		}
+		for _, i := range shared.Range {
+			order = append(order, i.(int))
+		}
+		if len(order) != 8000 || len(pointers) != 0 {
+			t.Errorf("%d keys were visited and %d are left, want 8000 and 0", len(order), len(pointers))
+		}
+		note(order)
+	},
+	"process": func(_ *testing.T, note func(...any)) {
+		note(os.Getpid())
+		note(os.Hostname())
+	},
+	"pool": func(_ *testing.T, note func(...any)) {
+		var p sync.Pool
+		p.Put(1)
+		for range 20 {
+			disturb()
+		}
+		note(p.Get())
+	},
+	"files": func(t *testing.T, note func(...any)) {
+		f, err := os.Create(filepath.Join(t.TempDir(), "file"))
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer f.Close()
+		note(f.WriteString("a"))
+		note(f.Sync())
+	},
+	"threads": func(_ *testing.T, note func(...any)) {
+		next, stop := iter.Pull(slices.Values([]int{1, 2}))
+		note(next())
+		stop()
+		runtime.LockOSThread() // and it ends with the goroutine
+		runtime.Gosched()
+	},
+}
+
+// TestCases runs each case in eight goroutines, and logs a hash of all that they noted.
+func TestCases(t *testing.T) {
+	for name, f := range cases {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var mu sync.Mutex
+			seen := crc32.NewIEEE()
+			synctest.Test(t, func(t *testing.T) {
+				var all sync.WaitGroup
+				for i := range 8 {
+					all.Go(func() {
+						note := func(what ...any) {
+							mu.Lock()
+							defer mu.Unlock()
+							disturb()
+							fmt.Fprint(seen, i, what)
+						}
+						f(t, note)
+						note("done")
+					})
+				}
+				all.Wait()
+			})
+			t.Logf("replay: %s noted, trace %08x", name, seen.Sum32()) // -twice compares such lines
+		})
+	}
+}
+
+// TestLostUpdate fails with some seeds. On one processor it does not fail without replay.
+func TestLostUpdate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var mu sync.Mutex
+		var all sync.WaitGroup
+		sum := 0
+		for range 4 {
+			all.Go(func() {
+				mu.Lock()
+				old := sum
+				mu.Unlock()
+				mu.Lock()
+				sum = old + 1
+				mu.Unlock()
+			})
+		}
+		all.Wait()
+		if sum != 4 {
+			t.Errorf("the sum is %d", sum)
+		}
+	})
+}
