@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -61,6 +62,130 @@ func TestErrorsCarryTheCause(t *testing.T) {
 			}
 			if err := held.Unlock(t.Context()); err != nil {
 				t.Fatal(err)
+			}
+		}
+	})
+}
+
+// A caller that tries again after a timeout must stop when it is cancelled, also if errgroup has
+// cancelled it for the timeout of a sibling. The reverse holds too.
+func TestErrorsMatchOneContextError(t *testing.T) {
+	for want, other := range map[error]error{
+		context.Canceled: context.DeadlineExceeded, context.DeadlineExceeded: context.Canceled,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			cause := fmt.Errorf("fetch prices: %w", other)
+			ending := func() context.Context {
+				if want == context.DeadlineExceeded {
+					ctx, cancel := context.WithTimeoutCause(t.Context(), 3*time.Second, cause)
+					t.Cleanup(cancel)
+					return ctx
+				}
+				ctx, cancel := context.WithCancelCause(t.Context())
+				time.AfterFunc(3*time.Second, func() { cancel(cause) })
+				return ctx
+			}
+			check := func(call string, err error) {
+				t.Helper()
+				var netErr net.Error
+				timeout := errors.As(err, &netErr) && netErr.Timeout()
+				if !errors.Is(err, want) || errors.Is(err, other) || timeout != (want == context.DeadlineExceeded) {
+					t.Errorf("%s: %v; want it to match only %v", call, err, want)
+				}
+			}
+			cell := chubbytest.NewCell(t, 3)
+			node, client := cell.Node(0), cell.Dial()
+			noErr(t, errOf(cell.Leader().Lock(t.Context(), "/held")))
+			check("waiting Lock", errOf(client.Lock(ending(), "/held")))
+
+			var options chubby.DialOptions
+			cell.DialWith(func(o *chubby.DialOptions) { options = *o })
+			cell.Crash(1)
+			cell.Crash(2)
+			cell.CutClients(0)
+			check("WaitReady", node.WaitReady(ending()))
+			check("Dial", errOf(chubby.Dial(ending(), options)))
+			for _, c := range []*chubby.Client{node.Client, client} {
+				latch, err := recipes.NewCountDownLatch(c, "/latch", 1)
+				noErr(t, err)
+				check("Get", errOf(c.Get(ending(), "/a")))
+				check("Set", errOf(c.Set(ending(), "/a", nil)))
+				check("Lock", errOf(c.Lock(ending(), "/a")))
+				check("NewSession", errOf(c.NewSession(ending(), chubby.SessionOptions{})))
+				check("Members", errOf(c.Members(ending())))
+				check("RemoveMember", c.RemoveMember(ending(), "n2"))
+				check("recipe", latch.Wait(ending()))
+			}
+		})
+	}
+}
+
+// Work returns the error of its context, as database/sql and net/http do. The caller must learn that
+// the lock was lost, or it takes the error for its own shutdown.
+func TestWorkThatLostItsLockSaysSo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cell := chubbytest.NewCell(t, 1)
+		client := cell.Dial()
+		work := func(ctx context.Context) error {
+			cell.CutClients(0)
+			defer cell.Heal()
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		check := func(call string, err error) {
+			t.Helper()
+			if !errors.Is(err, chubby.ErrLockLost) || !errors.Is(err, context.Canceled) {
+				t.Errorf("%s: %v; want ErrLockLost and the error of the work", call, err)
+			}
+		}
+		check("WithLock", client.WithLock(t.Context(), "/a", func(ctx context.Context, _ *chubby.Lock) error {
+			return work(ctx)
+		}))
+		check("WithLock and Unlock", client.WithLock(t.Context(), "/b", func(ctx context.Context, l *chubby.Lock) error {
+			defer l.Unlock(ctx)
+			return work(ctx)
+		}))
+		jobs, err := recipes.NewLocker[*chubby.Lock](client, "/jobs", time.Hour)
+		noErr(t, err)
+		check("Locker.Run", errOf(jobs.Run(t.Context(), "report", work)))
+
+		// The program's own shutdown is no loss.
+		ctx, shutDown := context.WithCancel(t.Context())
+		err = client.WithLock(ctx, "/c", func(ctx context.Context, _ *chubby.Lock) error {
+			shutDown()
+			return ctx.Err()
+		})
+		if err != context.Canceled {
+			t.Errorf("after a shutdown: %v", err)
+		}
+	})
+}
+
+// The work is done, and the lock was held to the end. An error would make the caller do it again.
+func TestWithLockReportsFinishedWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cell := chubbytest.NewCell(t, 1)
+		client := cell.Dial()
+		for name, cut := range map[string]bool{"the context has ended": false, "the cell is silent": true} {
+			ctx, cancel := context.WithCancel(t.Context())
+			err := client.WithLock(ctx, "/job", func(context.Context, *chubby.Lock) error {
+				if cut {
+					cell.CutClients(0)
+				} else {
+					cancel()
+				}
+				return nil
+			})
+			cancel()
+			if err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+			cell.Heal()
+			soon, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+			err = cell.Leader().WithLock(soon, "/job", func(context.Context, *chubby.Lock) error { return nil })
+			cancel()
+			if err != nil {
+				t.Errorf("%s, and the lock is not released: %v", name, err)
 			}
 		}
 	})
