@@ -1,0 +1,31 @@
+package pace
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestPatience(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const ms = time.Millisecond
+		p := NewPatience(200*ms, 2000*ms)
+		for i, step := range []struct{ after, answer, want time.Duration }{
+			{0, 0, 200 * ms},
+			{0, 50 * ms, 200 * ms},
+			{0, 300 * ms, 1200 * ms},
+			{4000 * ms, 100 * ms, 1200 * ms},
+			{500 * ms, 0, 400 * ms}, // the second slowest answer was not lost
+			{0, time.Hour, 2000 * ms},
+			{4500 * ms, 0, 200 * ms},
+			{0, 300 * ms, 1200 * ms},
+			{24 * time.Hour, 0, 200 * ms},
+		} {
+			time.Sleep(step.after)
+			p.Observe(step.answer)
+			if got := p.Timeout(); got != step.want {
+				t.Errorf("step %d: timeout %v, want %v", i, got, step.want)
+			}
+		}
+	})
+}

@@ -1,0 +1,125 @@
+package celltest
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+)
+
+// The tests of this file show that elections keep no lock shut. Those of inherit_test.go show that
+// they open none too early.
+
+// repeat calls trouble again and again in the background, until stop is called.
+func repeat(t *testing.T, trouble func()) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for ctx.Err() == nil {
+			trouble()
+		}
+	})
+	return func() {
+		cancel()
+		wg.Wait()
+	}
+}
+
+// timeLockOfDeadHolder lets a holder die at once, and repeats trouble until another client has the
+// lock. It returns the time since the holder asked for the lock.
+func timeLockOfDeadHolder(t *testing.T, cell *chubbytest.Cell, trouble func(), opts ...chubby.LockOption) time.Duration {
+	t.Helper()
+	dead, next := cell.Dial(), cell.Dial()
+	began := time.Now()
+	if _, err := dead.Lock(t.Context(), "/job", opts...); err != nil {
+		t.Fatal(err)
+	}
+	cell.CrashClient(dead)
+	defer repeat(t, trouble)()
+	if _, err := next.Lock(within(t, 2*time.Minute), "/job"); err != nil {
+		t.Errorf("the lock has not moved: %v", err)
+	}
+	return time.Since(began)
+}
+
+// elections are ways to change the cell leader every few seconds, with the former leader alive.
+var elections = map[string]func(*chubbytest.Cell){
+	"pauses": func(cell *chubbytest.Cell) {
+		time.Sleep(5 * time.Second) // The last pause is forgotten, so the next one causes an election.
+		leader := cell.Index(cell.Leader())
+		cell.Stall(leader)
+		time.Sleep(600 * time.Millisecond)
+		cell.Resume(leader)
+	},
+	"handovers": func(cell *chubbytest.Cell) {
+		time.Sleep(2 * time.Second)
+		leader := cell.Leader()
+		_ = leader.TransferLeadership(context.Background(), fmt.Sprint("n", (cell.Index(leader)+1)%3))
+	},
+	"restarts": func(cell *chubbytest.Cell) {
+		time.Sleep(5 * time.Second)
+		cell.Restart(cell.Index(cell.Leader()))
+	},
+}
+
+// A lease of 12 s and a lock-delay of 10 s pass, although no term is as long as either.
+func TestElectionsRenewNoLease(t *testing.T) {
+	t.Parallel()
+	for name, elect := range elections {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+				cell.Delay(2*time.Millisecond, 2*time.Millisecond) // or a closing leader is never too quick
+				defer cell.Delay(0, 0)
+				first := cell.Leader().Status().Term
+				took := timeLockOfDeadHolder(t, cell, func() { elect(cell) }, chubby.LockDelay(10*time.Second))
+				if terms := cell.Leader().Status().Term - first; took < 23320*time.Millisecond || took > 30*time.Second || terms < 3 {
+					t.Errorf("the lock moved after %v and %d terms", took, terms)
+				}
+			}, withoutLog)
+		})
+	}
+}
+
+// While one of three members is dead, each pause of another is an election.
+func TestLockMovesBesideDeadMemberAndPauses(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		cell.Leader()
+		cell.Crash(0)
+		cell.Leader()
+		took := timeLockOfDeadHolder(t, cell, func() {
+			time.Sleep(5 * time.Second)
+			cell.Stall(2)
+			time.Sleep(300 * time.Millisecond)
+			cell.Resume(2)
+		})
+		if took > 20*time.Second {
+			t.Errorf("the lock moved after %v", took)
+		}
+	}, withoutLog)
+}
+
+// The evicted holder lives, and asks each new leader for a renewal.
+func TestEvictionEndsDespiteElections(t *testing.T) {
+	t.Parallel()
+	for name, elect := range elections {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+				operator := cell.Dial()
+				held := mustLock(t, cell.Dial(), "/job").Context()
+				info, err := operator.LockInfo(t.Context(), "/job")
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer repeat(t, func() { elect(cell) })()
+				if err := operator.EndSession(within(t, 20*time.Second), info.Holders[0].Session); err != nil || held.Err() == nil {
+					t.Errorf("EndSession: %v; the holder's context: %v", err, held.Err())
+				}
+			}, withoutLog)
+		})
+	}
+}
