@@ -81,6 +81,18 @@ func (n *resolver) resolve(ctx context.Context, host string) ([]string, error) {
 	}
 }
 
+// isSlow looks up the name in addr, and reports whether there is no answer within dialStagger.
+func (n *resolver) isSlow(ctx context.Context, addr string) bool {
+	host, _, ok := n.splitHostName(addr)
+	if !ok {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, dialStagger)
+	defer cancel()
+	_, err := n.resolve(ctx, host)
+	return errors.Is(err, context.DeadlineExceeded)
+}
+
 // startLookup returns the running or recently finished lookup of a host, or starts one. It returns
 // nil if the transport is closed.
 func (n *resolver) startLookup(host string) *lookup {
@@ -201,15 +213,16 @@ func (n *resolver) rotateAddrs(ips []string) []string {
 	return slices.Concat(ips[first:same], ips[:first], ips[same:])
 }
 
+// dialFunc connects to an address.
+type dialFunc = func(ctx context.Context, addr string) (net.Conn, error)
+
 // dial connects to addr.
 func (t *Transport) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return t.dialWith(ctx, addr, t.cfg.Network.Dial)
 }
 
 // dialWith looks up the name in addr, and connects with dial.
-func (t *Transport) dialWith(
-	ctx context.Context, addr string, dial func(context.Context, string) (net.Conn, error),
-) (net.Conn, error) {
+func (t *Transport) dialWith(ctx context.Context, addr string, dial dialFunc) (net.Conn, error) {
 	dialOne := func(ctx context.Context, addr string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, t.dialTimeout)
 		defer cancel()
@@ -233,9 +246,7 @@ func (t *Transport) dialWith(
 
 // dialStaggered dials each address dialStagger after the one before, or as soon as that one has
 // failed, and returns the first connection (RFC 8305).
-func dialStaggered(
-	ctx context.Context, addrs []string, dial func(context.Context, string) (net.Conn, error),
-) (net.Conn, error) {
+func dialStaggered(ctx context.Context, addrs []string, dial dialFunc) (net.Conn, error) {
 	type result struct {
 		conn net.Conn
 		err  error

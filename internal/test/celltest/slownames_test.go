@@ -1,0 +1,53 @@
+package celltest
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/hook"
+)
+
+// slowNames is a network whose name service takes 5 s for an answer while slow is set.
+type slowNames struct {
+	chubby.Network
+	slow *atomic.Bool
+}
+
+func (n slowNames) LookupHost(ctx context.Context, host string) (hook.Hosts, error) {
+	if n.slow.Load() {
+		pause(ctx, 5*time.Second)
+	}
+	return hook.Hosts{host}, ctx.Err()
+}
+
+// The cell leader dies while the name service is slow, and the streams between the others have
+// broken. They go on at once, at the addresses at which they reached each other before.
+func TestFailoverDoesNotWaitForNames(t *testing.T) {
+	t.Parallel()
+	var slow atomic.Bool
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		for _, id := range []string{"n0", "n1", "n2"} { // so that each has dialled the others
+			if err := cell.Leader().TransferLeadership(within(t, time.Minute), id); err != nil {
+				t.Fatal(err)
+			}
+			mustSet(t, cell.Node(0), "/a", id)
+		}
+		time.Sleep(time.Minute) // no answer of the name service is cached any more
+		lead := cell.Index(cell.Leader())
+		rest := others(3, lead)
+		slow.Store(true)
+		cell.Partition([]int{lead}, rest[:1], rest[1:])
+		cell.Crash(lead)
+		time.Sleep(2 * time.Second)
+		cell.Heal()
+		for _, i := range rest {
+			if _, err := cell.Node(i).Set(within(t, 2*time.Second), "/a", nil); err != nil {
+				t.Errorf("n%d: %v", i, err)
+			}
+		}
+	}, func(o *chubby.Options) { o.Network = slowNames{o.Network, &slow} })
+}
