@@ -1,7 +1,7 @@
 // Command mutants plants the bugs of the lists in this folder into the source, one at a time, and reports which
 // of them the tests named there find. Run it at the module's root:
 //
-//	go run ./internal/test/mutants [-run regexp] [-in regexp] [-compile] [-v]
+//	go run ./internal/test/mutants [-run regexp] [-in regexp] [-since commit] [-for duration] [-seed N] [-compile] [-v]
 //
 // The source is not touched: the go command compiles the changed files through an overlay. A mutant that is not found,
 // that does not compile, or whose text is not in its file exactly once, makes the command fail.
@@ -40,15 +40,24 @@ func main() {
 	run := flag.String("run", ".", "regular expression of the mutants to plant")
 	in := flag.String("in", ".", "regular expression of the files whose mutants are planted")
 	compile := flag.Bool("compile", false, "only check that the mutants compile")
-	verbose := flag.Bool("v", false, "print what the tests say")
+	since := flag.String("since", "", "plant only in the files that have changed since this commit, the latest first")
+	var p planter
+	flag.DurationVar(&p.budget, "for", 0, "begin no mutant after this time; 0 = no limit")
+	flag.Uint64Var(&p.seed, "seed", 0, "run each test once, under internal/test/replay with this seed; 0 = without replay")
+	flag.BoolVar(&p.verbose, "v", false, "print what the tests say")
 	flag.Parse()
 	chosen, err := chooseMutants(*run, *in)
+	if err == nil && *since != "" {
+		var files []string
+		files, err = listChangedFiles(*since)
+		chosen = orderByFiles(chosen, files)
+	}
 	switch {
 	case err != nil:
 	case *compile:
 		err = compileAll(chosen)
 	default:
-		err = plantAll(chosen, *verbose)
+		err = p.plantAll(chosen)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "mutants:", err)
@@ -79,8 +88,15 @@ func chooseMutants(names, files string) ([]mutant, error) {
 	return chosen, nil
 }
 
+// planter plants mutants and runs their tests, as the flags say.
+type planter struct {
+	budget  time.Duration
+	seed    uint64
+	verbose bool
+}
+
 // plantAll plants the mutants one after the other.
-func plantAll(all []mutant, verbose bool) error {
+func (p planter) plantAll(all []mutant) error {
 	dir, err := os.MkdirTemp("", "mutants")
 	if err != nil {
 		return err
@@ -88,10 +104,16 @@ func plantAll(all []mutant, verbose bool) error {
 	defer os.RemoveAll(dir)
 	alive, broken := 0, 0
 	sound := make(map[[2]string]bool)
-	for _, m := range all {
+	began := time.Now()
+	for i, m := range all {
+		if p.budget > 0 && time.Since(began) > p.budget {
+			fmt.Printf("the time is up after %d of %d mutants\n", i, len(all))
+			all = all[:i]
+			break
+		}
 		// A test that fails anyway finds nothing.
 		if key := [2]string{m.pkg, m.test}; !sound[key] {
-			if out, err := test(m, ""); err != nil {
+			if out, err := p.runTest(m, "", 1); err != nil {
 				broken++
 				fmt.Printf("%-30s CANNOT BE JUDGED: %s in %s fails without a mutant: %v\n%s\n", m.name, m.test, m.pkg, err, out)
 				continue
@@ -99,7 +121,7 @@ func plantAll(all []mutant, verbose bool) error {
 			sound[key] = true
 		}
 		start := time.Now()
-		found, out, err := m.plant(dir)
+		found, out, err := p.plant(m, dir)
 		verdict := "killed by"
 		switch {
 		case err != nil:
@@ -110,7 +132,7 @@ func plantAll(all []mutant, verbose bool) error {
 			verdict = "SURVIVES"
 		}
 		fmt.Printf("%-30s %s %s (%s, %.1fs)\n", m.name, verdict, m.test, m.pkg, time.Since(start).Seconds())
-		if verbose || err != nil {
+		if p.verbose || err != nil {
 			fmt.Println(out)
 		}
 	}
@@ -134,7 +156,7 @@ func (m mutant) changed() (string, error) {
 }
 
 // plant runs the mutant's test on the changed source and reports whether it failed as a test does.
-func (m mutant) plant(dir string) (found bool, out string, err error) {
+func (p planter) plant(m mutant, dir string) (found bool, out string, err error) {
 	text, err := m.changed()
 	if err != nil {
 		return false, "", err
@@ -154,7 +176,11 @@ func (m mutant) plant(dir string) (found bool, out string, err error) {
 	if err := os.WriteFile(overlay, replace, 0o600); err != nil {
 		return false, "", err
 	}
-	out, err = test(m, overlay)
+	runs := triesMost
+	if p.seed != 0 {
+		runs = 1
+	}
+	out, err = p.runTest(m, overlay, runs)
 	switch {
 	case err == nil:
 		return false, out, nil
@@ -164,20 +190,36 @@ func (m mutant) plant(dir string) (found bool, out string, err error) {
 	return false, out, fmt.Errorf("the test did not run: %w", err)
 }
 
-// testTimeout ends a test that a mutant keeps from ending.
-const testTimeout = time.Minute
+const (
+	// testTimeout ends a test that a mutant keeps from ending.
+	testTimeout = time.Minute
+	// triesMost is how often a test may pass before its mutant counts as alive. Some faults show only
+	// in some orders of goroutines.
+	triesMost = 20
+)
 
-// test runs the mutant's test.
-func test(m mutant, overlay string) (out string, err error) {
+// runTest runs the mutant's test until it fails, at most runs times.
+func (p planter) runTest(m mutant, overlay string, runs int) (out string, err error) {
+	for range runs {
+		if out, err = p.runTestOnce(m, overlay); err != nil {
+			break
+		}
+	}
+	return out, err
+}
+
+func (p planter) runTestOnce(m mutant, overlay string) (out string, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*testTimeout)
 	defer cancel()
-	args := []string{"test", "-vet=off", "-count=1", "-timeout", testTimeout.String(), "-run", "^" + m.test + "$"}
+	dir, pkg := module(m.pkg)
+	args := []string{"test", "-C", dir, "-vet=off", "-count=1"}
+	if p.seed != 0 {
+		args = []string{"run", "./internal/test/replay", "-C", dir, "-seed", fmt.Sprint(p.seed)}
+	}
 	if overlay != "" {
 		args = append(args, "-overlay", overlay)
 	}
-	dir, pkg := module(m.pkg)
-	cmd := exec.CommandContext(ctx, "go", append(args, pkg)...)
-	cmd.Dir = dir
+	cmd := exec.CommandContext(ctx, "go", append(args, pkg, "-timeout", testTimeout.String(), "-run", "^"+m.test+"$")...)
 	b, err := cmd.CombinedOutput()
 	if err == nil && strings.Contains(string(b), "no tests to run") {
 		err = errors.New("there is no such test")

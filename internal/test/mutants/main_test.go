@@ -67,6 +67,20 @@ func TestModule(t *testing.T) {
 	}
 }
 
+func TestOrderByFiles(t *testing.T) {
+	var all []mutant
+	for _, name := range []string{"a1", "a2", "a3", "b1", "c1", "c2"} {
+		all = append(all, mutant{name: name, file: filepath.Join("dir", name[:1])})
+	}
+	got := ""
+	for _, m := range orderByFiles(all, []string{"dir/c", "README.md", "dir/a", "dir/c"}) {
+		got += m.name + " "
+	}
+	if want := "c2 a3 c1 a2 a1 "; got != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+}
+
 func TestParse(t *testing.T) {
 	const good = "# Title\n\n### one\n\n`a/b.go`, killed by `TestX` in `./a`\n\nWhy.\n\n```go\n\tx\n\ty\n```\n```go\nz\n```\n"
 	all, err := parse(good)
