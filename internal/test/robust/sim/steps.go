@@ -50,6 +50,9 @@ var steps = []step{
 	{name: "disk lost", fits: both(hasDisks, bearsFailure), take: (*fleet).loseDisk, noFaults: true},
 	{name: "spare takes a place", fits: both(replacesByItself, bearsFailure), take: (*fleet).useSpare, noFaults: true},
 	{name: "most disks lost", fits: hasDisks, take: (*fleet).loseMostDisks, noFaults: true},
+	{name: "old volume back", fits: both(hasDisks, bearsFailure), take: (*fleet).returnOldVolume, noFaults: true},
+	{name: "stranger at an address", fits: hasDisks, take: (*fleet).admitStranger, noFaults: true},
+	{name: "two pods of one name", fits: both(replacesByItself, bearsFailure), take: (*fleet).startTwins, noFaults: true},
 
 	{name: "flapping line", fits: hasWitness, take: (*fleet).flapLine, noFaults: true},
 	{name: "register deleted", fits: hasWitness, take: (*fleet).deleteRegister, noFaults: true},
@@ -137,6 +140,9 @@ func (f *fleet) toggleWitness() {
 	f.version.witness = !f.version.witness
 	f.deployVersion(closed)
 	f.maybeTestPromise()
+	if f.version.witness && f.recoveredWithoutWitness {
+		f.healWithCures() // the register may have the value of the cell before
+	}
 	if !f.version.witness && oneIn(f.rng, 2) {
 		f.addReplicas(1)
 		f.maybeTestPromise()

@@ -1,0 +1,38 @@
+package sim
+
+import (
+	"flag"
+	"fmt"
+	"hash/fnv"
+	"os"
+	"strings"
+	"testing"
+)
+
+// describeRepeat returns the command that runs one seed of a test again. It has each flag that was
+// given and decides how a run goes. The run repeats exactly only if this one was made by replay.
+func describeRepeat(test, countFlag string, seed uint64) string {
+	command := "go -C internal/test/robust test ./sim"
+	if order := os.Getenv("REPLAY_SEED"); order != "" {
+		command = "go run ./internal/test/replay -seed " + order + " -C internal/test/robust ./sim"
+	}
+	command += fmt.Sprintf(" -run '%s$' -%s 1 -seed %d", test, countFlag, seed)
+	flag.Visit(func(f *flag.Flag) {
+		switch f.Name {
+		case "cells", "fleets", "seed", "budget", "artifacts", "live":
+		default:
+			if !strings.HasPrefix(f.Name, "test.") {
+				command += fmt.Sprintf(" -%s='%s'", f.Name, f.Value)
+			}
+		}
+	})
+	return command
+}
+
+// logTrace logs a hash of a timeline, in the form that "replay -twice" compares.
+func logTrace(t *testing.T, timeline []string) {
+	t.Helper()
+	hash := fnv.New64()
+	fmt.Fprint(hash, timeline)
+	t.Logf("replay: timeline of %s, trace %016x", t.Name(), hash.Sum64())
+}
