@@ -10,8 +10,9 @@ import (
 
 // raftLogger passes raft's lines to the node's logger, with component=raft.
 //
-// Lines keep their level, except that lines below WARN and those in perAttemptMessages become
-// DEBUG. While a member is down, raft writes several of these a second.
+// Lines below WARN and those in perAttemptMessages become DEBUG. While a member is down, raft writes
+// several of these a second. All others become WARN: ERROR is for a stop or a loss, which the store
+// and the state machine report themselves.
 type raftLogger struct {
 	hclog.Logger // a null logger, for the methods that raft does not call
 	log          *slog.Logger
@@ -48,6 +49,7 @@ var perAttemptMessages = map[string]bool{
 	"rejecting pre-vote request since node is not in configuration": true,
 	"rejecting vote request since node is not in configuration":     true,
 	"previous log term mis-match":                                   true,
+	"failed to get log":                                             true, // the member gets a snapshot instead
 	"failed to get previous log":                                    true,
 	"clearing log suffix":                                           true,
 	"duplicate requestVote from":                                    true,
@@ -74,7 +76,7 @@ func (w raftLogger) Trace(string, ...any)           {}
 func (w raftLogger) Debug(msg string, args ...any)  { w.logAt(slog.LevelDebug, msg, args) }
 func (w raftLogger) Info(msg string, args ...any)   { w.logAt(slog.LevelInfo, msg, args) }
 func (w raftLogger) Warn(msg string, args ...any)   { w.logAt(slog.LevelWarn, msg, args) }
-func (w raftLogger) Error(msg string, args ...any)  { w.logAt(slog.LevelError, msg, args) }
+func (w raftLogger) Error(msg string, args ...any)  { w.logAt(slog.LevelWarn, msg, args) }
 func (w raftLogger) With(args ...any) hclog.Logger  { return raftLogger{w.Logger, w.log.With(args...)} }
 func (w raftLogger) Named(string) hclog.Logger      { return w }
 func (w raftLogger) ResetNamed(string) hclog.Logger { return w }
