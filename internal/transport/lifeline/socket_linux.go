@@ -18,7 +18,8 @@ import (
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 5}
 
 var errNoSignatures = fmt.Errorf(
-	"%w: the kernel does not sign TCP segments (gVisor, FIPS mode, or Linux before 5.8)", ErrUnsupported)
+	"%w: the kernel does not sign TCP segments (gVisor, FIPS mode, Linux before 5.8, or no CONFIG_TCP_MD5SIG)",
+	ErrUnsupported)
 
 // Supported returns ErrUnsupported if this system can have no lifelines. On Linux it returns nil,
 // because only KernelSocket can find out.
@@ -79,14 +80,26 @@ func (s *kernelSocket) checkSigning(fd int) error {
 	if !errors.Is(err, unix.ENOENT) {
 		return errNoSignatures
 	}
-	// A kernel in FIPS mode fails only when a key is set. So set a key for an address that no peer
-	// has.
-	unused := unix.TCPMD5Sig{Addr: s.wildcardAddrs()[0], Keylen: 1}
-	if errors.Is(s.setOption(fd, unix.IPPROTO_TCP, unix.TCP_MD5SIG, &unused), unix.EOPNOTSUPP) {
-		return errNoSignatures
+	if err := s.checkRoomForKeys(fd); err != nil {
+		return fmt.Errorf("%w: the kernel takes no key (FIPS mode, or a small net.core.optmem_max): %v",
+			ErrUnsupported, err)
 	}
 	s.cookie, err = unix.GetsockoptUint64(fd, unix.SOL_SOCKET, unix.SO_COOKIE)
 	return os.NewSyscallError("getsockopt", err)
+}
+
+// checkRoomForKeys sets as many keys as Sign will, for addresses that no peer has, and deletes them.
+// A kernel in FIPS mode fails only now: with EOPNOTSUPP, or before Linux 6.19 with ENOMEM.
+func (s *kernelSocket) checkRoomForKeys(fd int) error {
+	for _, length := range []uint16{1, 0} {
+		for _, addr := range s.wildcardAddrs() {
+			unused := unix.TCPMD5Sig{Addr: addr, Keylen: length}
+			if err := s.setOption(fd, unix.IPPROTO_TCP, unix.TCP_MD5SIG, &unused); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // withDescriptor calls f with the socket's file descriptor.
@@ -202,4 +215,34 @@ func (s *kernelSocket) Reset() {
 		_ = unix.Munmap(s.mapping)
 		s.mapping = nil
 	}
+}
+
+// writeSegment writes b so that the kernel joins it to no later write.
+func writeSegment(conn net.Conn, b []byte) error {
+	tcp, ok := conn.(*net.TCPConn)
+	if !ok {
+		_, err := conn.Write(b)
+		return err
+	}
+	raw, err := tcp.SyscallConn()
+	if err != nil {
+		return err
+	}
+	var sendErr error
+	err = raw.Write(func(fd uintptr) (done bool) {
+		for len(b) > 0 && sendErr == nil {
+			n, err := unix.SendmsgN(int(fd), b, nil, nil, unix.MSG_EOR|unix.MSG_NOSIGNAL)
+			switch err {
+			case nil:
+				b = b[n:]
+			case unix.EINTR:
+			case unix.EAGAIN:
+				return false
+			default:
+				sendErr = os.NewSyscallError("sendmsg", err)
+			}
+		}
+		return true
+	})
+	return errors.Join(err, sendErr)
 }
