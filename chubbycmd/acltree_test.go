@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// The lists of a directory change without those below it, or with all of them, whether the
-// directory is older than the lists or younger.
+// Entries that are older than the lists follow their directory, and the others keep their own lists.
+// With -r all change.
 func TestListsBelowADirectory(t *testing.T) {
 	useCell(t)
 	runScript(t, []scriptLine{
@@ -15,7 +15,14 @@ func TestListsBelowADirectory(t *testing.T) {
 		{"acl /acl/ops --add alice", 0, ""},
 		{"acl /acl/dev --add client", 0, ""},
 	})
-	for _, dir := range []string{"/old", "/young"} {
+	for _, c := range []struct {
+		dir, kept string
+		code      int // of a write below dir, after dir alone was closed
+	}{
+		{"/old", "1 of 37 entries below /old keep lists of their own; to change them too, add -r", 5},
+		{"/young", "36 of 36 entries below /young keep", 0},
+	} {
+		dir := c.dir
 		for i := range aclUpdateConcurrency + 1 {
 			runScript(t, []scriptLine{{fmt.Sprintf("set %s/%d 1", dir, i), 0, ""}})
 		}
@@ -24,10 +31,11 @@ func TestListsBelowADirectory(t *testing.T) {
 			{"set " + dir + "/sub/own 1", 0, ""},
 			{"acl " + dir + "/sub/own --read dev", 0, ""},
 
-			{"acl " + dir + " --write ops", 0, "add -r"},
+			{"acl " + dir + " --write ops", 0, c.kept},
 			{"set " + dir + "/new 1", 5, ""},
-			{"set " + dir + "/9 2", 0, ""},
-			{"set " + dir + "/sub/file 2", 0, ""},
+			{"set " + dir + "/9 2", c.code, ""},
+			{"set " + dir + "/sub/file 2", c.code, ""},
+			{"set " + dir + "/sub/own 2", 0, ""},
 
 			{"acl -r " + dir + " --write ops", 0, ""},
 			{"set " + dir + "/9 3", 5, ""},
@@ -44,12 +52,37 @@ func TestListsBelowADirectory(t *testing.T) {
 		})
 	}
 	runScript(t, []scriptLine{
+		{"acl /none --write ops", 1, "not found"},
 		{"acl -r /none --write ops", 1, "not found"},
 		{"acl -r /old/ --write ops", 2, "is a variable not set?"},
 		{"acl -r /old", 2, "-r belongs"},
 		{"acl /old --write ops --write dev", 2, "one list"},
 		{"acl /old --write /acl/", 2, "is missing"},
 	})
+}
+
+// A directory is closed, and so are its older files, although the caller can no longer list them.
+func TestClosingADirectoryClosesOlderFiles(t *testing.T) {
+	useCell(t)
+	runScript(t, []scriptLine{
+		{"set /secret/keys/db value", 0, ""},
+		{"acl --turn-on", 0, ""},
+		{"acl /acl/ops --add alice", 0, ""},
+		{"acl /secret --read ops", 0, "0 of 2 entries below /secret keep lists of their own"},
+		{"get /secret/keys/db", 5, ""},
+		{"acl /secret --read everybody", 0, "could not be seen"},
+		{"get /secret/keys/db", 0, "value"},
+	})
+}
+
+// A list is edited as the cell reads it, whatever ends its lines.
+func TestEditListWithAnyLineEnd(t *testing.T) {
+	for _, end := range []string{"\n", "\r\n", "\r"} {
+		got, err := applyListEdits([]byte("# ops"+end+"alice"+end+"bob"+end), []string{"carol"}, []string{"bob"})
+		if want := "# ops\nalice\ncarol\n"; string(got) != want || err != nil {
+			t.Errorf("lines that end with %q: %q, %v; want %q", end, got, err, want)
+		}
+	}
 }
 
 // Each name that is given counts.
@@ -60,8 +93,9 @@ func TestEveryNameCounts(t *testing.T) {
 		{"acl /acl/ops --add alice,bob --add carol --add dave", 0, ""},
 		{"acl /acl/ops --remove alice --remove bob", 0, ""},
 		{"acl /acl/ops --remove Carol", 0, `"Carol" is not on /acl/ops`},
-		{"acl /acl/ops --add erin --remove erin", 2, "leave one of them out"},
 		{"get /acl/ops --json", 0, `"value":"carol\ndave\n"`},
+		{"acl /acl/ops --remove carol,dave --add dave,erin", 0, ""},
+		{"get /acl/ops --json", 0, `"value":"dave\nerin\n"`},
 		{"acl /acl/everybody --add client", 0, ""},
 		{"acl /acl/everybody --remove *", 0, ""},
 		{"set /a 1", 0, ""},
