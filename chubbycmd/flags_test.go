@@ -48,3 +48,22 @@ func TestEmptyConditionChangesNothing(t *testing.T) {
 		t.Errorf("%d, %q, want what was there\n%s", code, out, errs)
 	}
 }
+
+// The line that is suggested for a missing "--" keeps every flag on the side to which it belongs.
+func TestSuggestedLineKeepsFlags(t *testing.T) {
+	bare(t)
+	for line, want := range map[string]string{
+		"lock -n /cron/cleanup true":          "the program: chubby lock -n /cron/cleanup -- true",
+		"--cell x lock /a -w 5s job 1":        "chubby lock --cell x /a -w 5s -- job 1",
+		"lock -n /a true --addrs 127.0.0.1:1": "chubby lock -n /a --addrs 127.0.0.1:1 -- true",
+		"lock /a rsync -n from to":            "all flags of chubby: chubby lock /a -- rsync -n from to",
+		"elect --value=v /a ls -l":            "chubby elect --value=v /a -- ls -l",
+		"lock -n /a --addrs 127.0.0.1:1":      "chubby lock -n /a --addrs 127.0.0.1:1 -- PROGRAM",
+		"lock -n /a --":                       "chubby lock -n /a -- PROGRAM",
+		"lock --nonsense /a true":             "there is no flag --nonsense",
+	} {
+		if code, _, errs := typed(t, "", strings.Fields(line)...); code == 0 || !strings.Contains(errs, want) {
+			t.Errorf("chubby %s: %d, %s want %q", line, code, errs, want)
+		}
+	}
+}
