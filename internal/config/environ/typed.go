@@ -23,15 +23,16 @@ func Value(raw string) (string, error) {
 }
 
 var (
-	commentPattern = regexp.MustCompile(`^#|\s[#;]`)
-	quotesPattern  = regexp.MustCompile(`^["'“”„‘’]|["'“”‘’]$`)
-	bareVarPattern = regexp.MustCompile(`\$[A-Za-z_]\w*`)
-	homeDirPattern = regexp.MustCompile(`^~|/~(/|$)`)
+	commentPattern   = regexp.MustCompile(`^#|\s[#;]`)
+	quotesPattern    = regexp.MustCompile(`^["'“”„‘’]|["'“”‘’]$`)
+	bareVarPattern   = regexp.MustCompile(`\$[A-Za-z_]\w*`)
+	specifierPattern = regexp.MustCompile(`%[A-Za-z]\b`)
+	homeDirPattern   = regexp.MustCompile(`^~|/~(/|$)`)
 )
 
 // CheckLiteral returns an error if text seems to be written for a shell, but no shell has expanded
-// it. The files of systemd, docker and Kubernetes pass comments, quotes, $NAME and ~ on unchanged.
-// Such a text is still a legal name, so the caller decides whether the error is fatal.
+// it. The files of systemd, docker and Kubernetes pass comments, quotes, $NAME, %H and ~ on
+// unchanged. Such a text is still a legal name, so the caller decides whether the error is fatal.
 func CheckLiteral(text string) error {
 	if _, err := Value(text); err != nil {
 		return err
@@ -44,6 +45,9 @@ func CheckLiteral(text string) error {
 	case bareVarPattern.MatchString(text):
 		return fmt.Errorf("%q still has the variable %s in it, which only a shell fills in; write its value",
 			text, bareVarPattern.FindString(text))
+	case specifierPattern.MatchString(text):
+		return fmt.Errorf("%q still has %s in it, which systemd fills in only in the unit itself, as in "+
+			"Environment=; write its value", text, specifierPattern.FindString(text))
 	case homeDirPattern.MatchString(text):
 		return fmt.Errorf("%q has a ~, which only a shell replaces; write the whole path", text)
 	}
