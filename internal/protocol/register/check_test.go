@@ -21,6 +21,8 @@ type store struct {
 	overwrites, overwritesOld bool // it creates what exists; it does not compare versions
 	late                      bool // it replaces some time after it has compared
 	down                      bool
+	latency, gap              time.Duration // of each write; the least time between two writes that it looks at
+	lastWrite                 time.Time
 }
 
 func (s *store) text() string {
@@ -40,8 +42,13 @@ func (s *store) Load(context.Context) ([]byte, string, error) {
 }
 
 func (s *store) Swap(_ context.Context, version string, value []byte) error {
+	time.Sleep(s.latency)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if time.Since(s.lastWrite) < s.gap {
+		return errThrottled
+	}
+	s.lastWrite = time.Now()
 	switch {
 	case s.down:
 		return errDown
@@ -61,20 +68,25 @@ func (s *store) Swap(_ context.Context, version string, value []byte) error {
 	return nil
 }
 
-var errDown = errors.New("down")
+var errDown, errThrottled = errors.New("down"), errors.New("too many requests")
 
 func TestProve(t *testing.T) {
 	for name, c := range map[string]struct {
 		store *store
 		want  error
 	}{
-		"good":                    {&store{}, nil},
-		"good, with a value":      {&store{version: 1}, nil},
-		"overwrites":              {&store{overwrites: true}, ErrUnsafe},
-		"overwrites old versions": {&store{overwritesOld: true}, ErrUnsafe},
-		"compares first":          {&store{late: true}, ErrUnsafe},
-		"forgets":                 {&store{forgets: true}, ErrUnsafe},
-		"down":                    {&store{down: true}, errDown},
+		"good":                                 {&store{}, nil},
+		"good, with a value":                   {&store{version: 1}, nil},
+		"overwrites":                           {&store{overwrites: true}, ErrUnsafe},
+		"overwrites old versions":              {&store{overwritesOld: true}, ErrUnsafe},
+		"compares first":                       {&store{late: true}, ErrUnsafe},
+		"forgets":                              {&store{forgets: true}, ErrUnsafe},
+		"good, throttled":                      {&store{gap: time.Second}, nil},
+		"good, slow":                           {&store{latency: 4 * time.Second}, nil},
+		"overwrites, throttled":                {&store{overwritesOld: true, gap: time.Second}, ErrUnsafe},
+		"overwrites, takes every second write": {&store{overwritesOld: true, gap: time.Second, latency: time.Second / 2}, ErrUnsafe},
+		"too throttled to tell":                {&store{gap: time.Minute}, errThrottled},
+		"down":                                 {&store{down: true}, errDown},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -89,6 +101,22 @@ func TestProve(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A value that another leader writes during the proof stays, and the store is not called unsafe.
+func TestProveLeavesAnotherValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, n := new(store), 0
+		err := Prove(t.Context(), s, "", func() []byte {
+			if n++; n == numRacingWriters+3 {
+				s.value, s.version = []byte("another"), s.version+1
+			}
+			return fmt.Append(nil, "value ", n)
+		})
+		if !errors.Is(err, ErrOverwritten) || string(s.value) != "another" {
+			t.Errorf("%v, and the register has %q", err, s.value)
+		}
+	})
 }
 
 func TestAnother(t *testing.T) {

@@ -2,8 +2,9 @@ package witness
 
 import (
 	"context"
-	"errors"
 	"time"
+
+	"github.com/chubbygo/chubby/internal/protocol/register"
 )
 
 // purpose is the reason why a node calls the register. Each purpose has its own backoff. So a
@@ -13,7 +14,7 @@ type purpose int
 const (
 	toGoAlone purpose = iota // to continue alone: the cell stands still until the register answers
 	toCheck                  // to check or update the register while the cell works
-	toFound                  // to create a witness; one attempt makes about ten requests
+	toFound                  // to create a witness; one attempt makes about twenty requests
 	purposeCount
 )
 
@@ -52,13 +53,7 @@ func (b *backoff) recordFailure(err error, longest time.Duration) {
 }
 
 // retryAfter returns the pause that the store has asked for in err, or 0.
-func retryAfter(err error) time.Duration {
-	var throttled interface{ RetryAfter() time.Duration }
-	if !errors.As(err, &throttled) {
-		return 0
-	}
-	return min(throttled.RetryAfter(), retryAfterMax)
-}
+func retryAfter(err error) time.Duration { return min(register.RetryAfter(err), retryAfterMax) }
 
 // requestTimeMin is how long a request to a fast store may take before it counts as lost.
 const requestTimeMin = time.Second

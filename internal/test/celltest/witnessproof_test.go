@@ -1,0 +1,139 @@
+package celltest
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+)
+
+// oddStore is a register whose Swap each test supplies.
+type oddStore struct {
+	swap func(ctx context.Context, version string, value []byte) error
+
+	mu     sync.Mutex
+	value  []byte
+	writes int
+}
+
+var errOtherVersion = errors.New("412 Precondition Failed")
+
+func (s *oddStore) Load(context.Context) ([]byte, string, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.writes == 0 {
+		return nil, "", nil
+	}
+	return s.value, strconv.Itoa(s.writes), nil
+}
+
+func (s *oddStore) Swap(ctx context.Context, version string, value []byte) error {
+	return s.swap(ctx, version, value)
+}
+
+// swapAfter compares the version, and replaces the value after d.
+func (s *oddStore) swapAfter(d time.Duration, version string, value []byte) error {
+	if _, now, _ := s.Load(context.Background()); now != version {
+		return errOtherVersion
+	}
+	time.Sleep(d)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.value, s.writes = value, s.writes+1
+	return nil
+}
+
+// judgeStore runs a pair until its witness has a vote, at most for a minute. It returns the cell
+// leader's last word on the witness.
+func judgeStore(t *testing.T, s *oddStore) (w chubby.WitnessStatus) {
+	cell := chubbytest.NewCell(t, 2, func(o *chubby.Options) { o.Witness = s })
+	for end := time.Now().Add(time.Minute); !w.Votes && time.Now().Before(end); time.Sleep(time.Second) {
+		w = cell.Leader().Status().Witness
+	}
+	return w
+}
+
+func wantRefused(t *testing.T, w chubby.WitnessStatus) {
+	t.Helper()
+	if w.Votes || !strings.Contains(w.Trouble, "cannot be a witness") {
+		t.Errorf("the store is not refused: %+v", w)
+	}
+}
+
+// A store compares, and replaces a moment later. Only the first race shows that.
+func TestStoreThatFailedTheProofStaysRefused(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, oneByOne := new(oddStore), make(chan struct{}, 1)
+		s.swap = func(_ context.Context, version string, value []byte) error {
+			if version != "" {
+				oneByOne <- struct{}{}
+				defer func() { <-oneByOne }()
+			}
+			return s.swapAfter(5*time.Millisecond, version, value)
+		}
+		wantRefused(t, judgeStore(t, s))
+	})
+}
+
+// A store takes one write a second. It gets the vote only if it also compares versions.
+func TestThrottledStoreIsProved(t *testing.T) {
+	t.Parallel()
+	for _, compares := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			s, last := new(oddStore), make(chan time.Time, 1)
+			last <- time.Time{}
+			s.swap = func(ctx context.Context, version string, value []byte) error {
+				at := <-last
+				defer func() { last <- at }()
+				if time.Since(at) < time.Second {
+					return errors.New("429 Too Many Requests")
+				}
+				at = time.Now()
+				if !compares {
+					_, version, _ = s.Load(ctx)
+				}
+				return s.swapAfter(0, version, value)
+			}
+			if w := judgeStore(t, s); !compares {
+				wantRefused(t, w)
+			} else if !w.Votes {
+				t.Errorf("a sound store has no vote: %+v", w)
+			}
+		})
+	}
+}
+
+// A sound store locks the object for a write. A writer that finds it locked tries again after 2 s.
+func TestStoreWithSlowConflictsGetsItsVote(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, locked := new(oddStore), make(chan struct{}, 1)
+		s.swap = func(ctx context.Context, version string, value []byte) error {
+			for ctx.Err() == nil {
+				select {
+				case locked <- struct{}{}:
+					defer func() { <-locked }()
+					time.Sleep(5 * time.Millisecond)
+					return s.swapAfter(0, version, value)
+				default:
+				}
+				select {
+				case <-time.After(2 * time.Second):
+				case <-ctx.Done():
+				}
+			}
+			return ctx.Err()
+		}
+		if w := judgeStore(t, s); !w.Votes {
+			t.Errorf("a sound store has no vote: %+v", w)
+		}
+	})
+}
