@@ -3,11 +3,11 @@ package leadership
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/node/votes"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/transport"
 )
@@ -43,10 +43,10 @@ func (c *memberChanger) serveAnnounce(ctx context.Context, q *wire.MemberCall) (
 		return 0, ErrOtherDisk(transport.NodeID(m.ID))
 	}
 	what := "the new address of " + transport.NodeID(m.ID)
-	return memberStateOf(m), c.changeConfig(ctx, what, func(conf raft.Configuration) (configChange, error) {
+	return memberStateOf(m), c.changeConfig(ctx, what, func(conf raft.Configuration) (votes.Change, error) {
 		now, ok := FindServer(conf, m.ID)
 		if !ok || string(now.Address) == q.Addr {
-			return nil, nil
+			return votes.Change{}, nil
 		}
 		to := raft.ServerAddress(q.Addr)
 		if other, ok := findByAddr(conf, to); ok {
@@ -56,14 +56,10 @@ func (c *memberChanger) serveAnnounce(ctx context.Context, q *wire.MemberCall) (
 			// announcing node asks again.
 			now, to = other, raft.ServerAddress("moved/"+other.ID)
 		}
-		if err := c.term.node.Peers.AwaitRaft(ctx, now.ID); err != nil {
-			return nil, err
+		change := votes.Change{Do: votes.Add, Server: now.ID, Addr: to}
+		if now.Suffrage == raft.Voter {
+			change.Do = votes.Promote
 		}
-		return func(r *raft.Raft, timeout time.Duration) raft.IndexFuture {
-			if now.Suffrage == raft.Voter {
-				return r.AddVoter(now.ID, to, 0, timeout)
-			}
-			return r.AddNonvoter(now.ID, to, 0, timeout)
-		}, nil
+		return change, n.Peers.AwaitRaft(ctx, now.ID)
 	})
 }

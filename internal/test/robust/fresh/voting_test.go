@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/chubbygo/chubby/internal/node/leadership"
+	"github.com/chubbygo/chubby/internal/node/votes"
 )
 
 // The world of a founded cell: raft with its elections, entries and changes of voters, while disks
@@ -359,15 +359,14 @@ func (m voting) offer(s cellState, term uint8, then after) {
 func (s *cellState) grants(v uint8, old int) bool {
 	const after = time.Minute
 	id := func(i int) raft.ServerID { return raft.ServerID(fmt.Sprint(pods[s.server[i].pod], ".", i)) }
-	var list []raft.Server
-	seen := make(map[raft.ServerID]leadership.Liveness)
+	table := votes.Table{Rules: votes.Rules{AutoReplace: after}}
 	for i := range s.server {
 		if v>>i&1 != 0 {
-			list = append(list, raft.Server{ID: id(i)})
-			seen[id(i)] = leadership.Liveness{Answers: s.server[i].there && i != old, Lasts: after}
+			seen := votes.Liveness{Answers: s.server[i].there && i != old, Lasts: after}
+			table.Members = append(table.Members, votes.Member{ID: id(i), Voter: true, Liveness: seen})
 		}
 	}
-	_, err := leadership.Claim{Old: id(old)}.Judge(list, seen, after)
+	_, err := votes.Claim{Old: id(old)}.Judge(table)
 	return err == nil
 }
 

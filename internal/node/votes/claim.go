@@ -1,4 +1,4 @@
-package leadership
+package votes
 
 import (
 	"fmt"
@@ -19,34 +19,20 @@ type Claim struct {
 }
 
 // Judge decides whether the old member may be removed for the fresh disk, and returns nil if so.
-// seen is the liveness of the members, and after is Options.AutoReplace. An error says what the
-// claim waits for. The result in is then the time until the claim is granted if nothing changes, or
-// 0 if waiting is not enough.
+// An error says what the claim waits for. The result in is then the time until the claim is granted
+// if nothing changes, or 0 if waiting is not enough.
 //
 // A cell of three needs two of its members before, during and after the replacement.
-func (c Claim) Judge(
-	servers []raft.Server, seen map[raft.ServerID]Liveness, after time.Duration,
-) (in time.Duration, why error) {
-	id := transport.NodeID(c.Old)
-	left, alive, silent := 0, 0, ""
-	for _, s := range servers {
-		if s.ID == c.Old || s.Suffrage != raft.Voter {
-			continue
-		}
-		left++
-		if seen[s.ID].Answers {
-			alive++
-		} else {
-			silent += " " + transport.NodeID(s.ID)
-		}
-	}
-	old := seen[c.Old]
+func (c Claim) Judge(t Table) (in time.Duration, why error) {
+	id, after := transport.NodeID(c.Old), t.AutoReplace
+	left, silent := t.countVoters(c.Old, func(m Member) bool { return m.Answers })
+	old, _ := t.Find(c.Old)
 	switch {
 	case old.Answers || c.Back:
 		return 0, fmt.Errorf("%w: the old disk of %s still answers", fault.ErrConflict, id)
-	case alive <= left/2:
-		return 0, fmt.Errorf("%w: of the %d voters left without %s only %d answer (silent:%s); start those first",
-			fault.ErrNoQuorum, left, id, alive, silent)
+	case 2*len(silent) >= left:
+		return 0, fmt.Errorf("%w: of the %d voters left without %s only %d answer (silent: %s); start those first",
+			fault.ErrNoQuorum, left, id, left-len(silent), joinNames(silent))
 	case c.Wanted:
 		return 0, nil
 	case after == 0:

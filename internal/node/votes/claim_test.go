@@ -1,11 +1,9 @@
-package leadership
+package votes
 
 import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/hashicorp/raft"
 )
 
 // When a fresh disk gets the place of the member with its ID, and what it waits for otherwise.
@@ -32,12 +30,12 @@ func TestClaim(t *testing.T) {
 		{"without it there is no majority", well, away, dead, false, after, true, false, 0, "of the 2 voters left without c only 1 answer (silent: b)"},
 		{"nor is there without a nonvoter", well, away, dead, true, after, true, false, 0, "only 1 answer"},
 	} {
-		servers := []raft.Server{{ID: "a.x"}, {ID: "b.x"}, {ID: "c.x"}}
-		if c.nonvoter {
-			servers[2].Suffrage = raft.Nonvoter
-		}
-		seen := map[raft.ServerID]Liveness{"a.x": c.a, "b.x": c.b, "c.x": c.c}
-		in, why := Claim{Old: "c.x", Wanted: c.wanted, Back: c.back}.Judge(servers, seen, c.after)
+		cell := Table{Rules: Rules{AutoReplace: c.after}, Members: []Member{
+			{ID: "a.x", Voter: true, Liveness: c.a},
+			{ID: "b.x", Voter: true, Liveness: c.b},
+			{ID: "c.x", Voter: !c.nonvoter, Liveness: c.c},
+		}}
+		in, why := Claim{Old: "c.x", Wanted: c.wanted, Back: c.back}.Judge(cell)
 		if in != c.in || (why == nil) != (c.text == "") || why != nil && !strings.Contains(why.Error(), c.text) {
 			t.Errorf("%s: in %v, %v, want %v, %q", c.name, in, why, c.in, c.text)
 		}
