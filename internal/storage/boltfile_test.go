@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"sync"
 	"testing"
 	"time"
@@ -20,6 +21,7 @@ import (
 // TestStoreTwoNames opens a directory whose log.db another store has open under another name.
 func TestStoreTwoNames(t *testing.T) {
 	t.Parallel()
+	links := t.TempDir() // removed after the store is closed, since Windows deletes no open file
 	p := places(t)["dir"]
 	s := p.founded(t)
 	all := []string{LogFileName, snapFileName, journalFileName}
@@ -31,6 +33,7 @@ func TestStoreTwoNames(t *testing.T) {
 	}{"all hard": {all, os.Link}, "all symbolic": {all, os.Symlink}, "log.db": {all[:1], os.Link}} {
 		run(name, func(t *testing.T) {
 			q := places(t)["dir"]
+			q.Dir = filepath.Join(links, name)
 			if err := os.MkdirAll(q.Dir, 0o700); err != nil {
 				t.Fatal(err)
 			}
@@ -52,6 +55,9 @@ func TestStoreTwoNames(t *testing.T) {
 // do when a disk cannot be read. The process lives, the store has failed, and close returns and
 // lets go of the directory.
 func TestStoreFileShrinks(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("Windows lets nobody cut a file that is mapped")
+	}
 	t.Parallel()
 	var all sync.WaitGroup // at once, however many cores there are: they mostly wait for bolt
 	defer all.Wait()
