@@ -15,13 +15,14 @@ import (
 // tableOf makes a member of each letter, named by its position. The first one leads.
 //
 // Voters are T (tried), U (untried), Q (quiet for a moment), S (silent for long), D (dead) and
-// O (dead for longer). Nonvoters are t and u (candidates), n (wants no vote), s (a spare), w (a
+// O (dead for longer). Nonvoters are t and u (candidates), r (back for long),
+// n (wants no vote), s (a spare), w (a
 // spare that has waited longer) and d (dead).
 func tableOf(letters string, rules Rules) Table {
 	t := Table{Rules: rules, Now: testNow, Leader: "0"}
 	for i, c := range letters {
 		in := func(set string) bool { return strings.ContainsRune(set, c) }
-		m := Member{ID: raft.ServerID(fmt.Sprint(i)), Voter: c < 'a', WantsVote: in("tu"), TrialEnds: testNow}
+		m := Member{ID: raft.ServerID(fmt.Sprint(i)), Voter: c < 'a', WantsVote: in("tur"), TrialEnds: testNow}
 		if !in("QSDOd") {
 			m.Heard, m.Answers, m.KeptUp, m.TestedAt = true, true, keptUpChecks, testNow
 		}
@@ -30,7 +31,7 @@ func tableOf(letters string, rules Rules) Table {
 			m.TrialEnds = testNow.Add(time.Second)
 		case in("S"):
 			m.Lasts = demoteAfter
-		case in("Dsd"):
+		case in("Dsdr"):
 			m.Lasts = replaceAfter
 		case in("Ow"):
 			m.Lasts = 2 * replaceAfter
@@ -63,6 +64,9 @@ func TestNextUpkeep(t *testing.T) {
 		{"an even cell does not", "TTTS", 3, "taking the vote of 3"},
 		{"unless it can grow", "TTTSt", 3, "the vote of 4"},
 		{"not by a second doubtful voter", "TTTSu", 3, "taking the vote of 3"},
+		{"a member that is back gets the eighth vote", "TTrTTTTT", 3, "the vote of 2"},
+		{"when it has answered for a while", "TTtTTTTT", 3, nothing},
+		{"and then the last voter loses its vote", "TTTTTTTT", 3, "taking the vote of 7"},
 		{"a dead voter without a disk goes", "TTDs", 3, "removing 2"},
 		{"so does a nonvoter", "TTTd", 3, "removing 3"},
 		{"not without a majority", "TDDd", 3, nothing},
@@ -109,11 +113,12 @@ func TestUpkeepOfLargeCells(t *testing.T) {
 				cell.Members = slices.Delete(cell.Members, i, i+1)
 			}
 			nowVoters, nowMargin := count()
+			surplus := rules.Diskless && voters > rule.VotersMax
 			switch {
-			case margin < 0 || nowMargin < margin || step > len(letters),
-				m.Answers != (c.Do == Promote),
+			case margin < 0 || nowMargin < margin && !(surplus && voters > rule.VotersMax+1) || step > len(letters),
+				m.Answers != (c.Do == Promote) && !surplus,
 				rules.Diskless && c.Do == Promote && nowVoters > rule.VotersMax,
-				rules.Diskless && c.Do != Promote && m.Lasts < demoteAfter,
+				rules.Diskless && c.Do != Promote && m.Lasts < demoteAfter && !surplus,
 				!rules.Diskless && (m.Lasts < replaceAfter || (nowVoters-1)/2 < (voters-1)/2):
 				t.Fatalf("%s with %+v, step %d: %v", letters, rules, step, c)
 			}
