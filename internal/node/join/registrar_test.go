@@ -48,7 +48,6 @@ type node struct {
 	lead   raft.ServerID
 	heard  time.Time
 	left   bool
-	early  bool // conf is not committed yet
 	asked  []wire.MemberCall
 	says   func(*wire.MemberCall) (*wire.MemberAnswer, error) // of a leader
 }
@@ -221,12 +220,7 @@ func (n *node) Configuration() raft.Configuration {
 	return raft.Configuration{Servers: n.conf}
 }
 
-func (n *node) isCommittedVoter(id raft.ServerID) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	s, ok := leadership.FindServer(raft.Configuration{Servers: n.conf}, id)
-	return ok && s.Suffrage == raft.Voter && !n.early
-}
+func (n *node) Committed() raft.Configuration { return n.Configuration() }
 
 func (n *node) Serve(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, bool, error) {
 	if !n.Leads() {
@@ -406,27 +400,6 @@ func TestKeep(t *testing.T) {
 		time.Sleep(time.Second)
 		if ops := n.ops(); len(ops) == 0 || ops[0] != wire.MemberAdd {
 			t.Errorf("one that wants a vote asks for %v", ops)
-		}
-	})
-}
-
-// A vote that a leader could not commit is taken back by the next one, and the node asks for it
-// again.
-func TestKeepLosesVote(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n, _ := inCell(t, new(testNetwork), raft.Nonvoter, true)
-		set := func(suffrage raft.ServerSuffrage, early bool) {
-			n.mu.Lock()
-			defer n.mu.Unlock()
-			n.conf = slices.Clone(n.conf)
-			n.conf[1].Suffrage, n.early, n.asked = suffrage, early, nil
-		}
-		set(raft.Voter, true)
-		time.Sleep(time.Minute)
-		set(raft.Nonvoter, false)
-		time.Sleep(time.Minute)
-		if ops := n.ops(); !slices.Contains(ops, wire.MemberAdd) {
-			t.Errorf("it asks for %v", ops)
 		}
 	})
 }

@@ -1,0 +1,129 @@
+package celltest
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+)
+
+func expectThree(o *chubby.Options) { o.Expect = 3 }
+
+// hasVote reports whether node i votes, by the latest configuration that another node has.
+func hasVote(seenBy *chubby.Node, i int) bool {
+	return slices.ContainsFunc(seenBy.Status().Members, func(m chubby.Member) bool {
+		return m.ID == fmt.Sprint("n", i) && m.Voter
+	})
+}
+
+// awaitTrue polls a condition, so often that no message passes between two looks.
+func awaitTrue(t *testing.T, most time.Duration, what string, ok func() bool) {
+	t.Helper()
+	for end := time.Now().Add(most); !ok(); time.Sleep(2 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("after %v: want that %s", most, what)
+		}
+	}
+}
+
+// Replica i is in zone i%3, and the zones have 3, 2 and 2 votes. One zone is cut off for a while.
+// Afterwards the same replicas vote as before, also if a substitute leads the cell by then.
+func TestZoneGetsItsVotesBack(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	inBubble(t, 7, func(t *testing.T, cell *chubbytest.Cell) {
+		cell.Leader()
+		cell.Add()
+		time.Sleep(time.Second)
+		cell.Add()
+		time.Sleep(12 * time.Second)
+		cell.Partition([]int{0, 3})
+		time.Sleep(6 * time.Second)
+		if n := cell.Node(1); !hasVote(n, 7) || !hasVote(n, 8) {
+			t.Fatalf("no substitutes vote: %+v", n.Status().Members)
+		}
+		if err := cell.Node(1).TransferLeadership(within(t, time.Minute), "n8"); err != nil {
+			t.Fatal(err)
+		}
+		cell.Heal()
+		time.Sleep(25 * time.Second)
+		wantMembers(t, "after the outage", cell.Node(1), []string{"n0", "n1", "n2", "n3", "n4", "n5", "n6"}, "n7", "n8")
+	}, expectThree)
+}
+
+// The cell leader takes the vote of one of four members, and reaches only that member just then.
+// Then the leader dies. The other three elect a leader.
+func TestOnlyTheDemotedMemberIsReached(t *testing.T) {
+	t.Parallel()
+	check := func(t *testing.T, cell *chubbytest.Cell, leader int) {
+		time.Sleep(time.Second)
+		cell.Crash(leader)
+		cell.Heal()
+		if _, err := cell.Node((leader+2)%4).Set(within(t, 10*time.Second), "/a", nil); err != nil {
+			t.Errorf("three of four voters run: %v", err)
+		}
+	}
+	// The entry leaves the leader at once. These lines lose it, and that to the member does not.
+	cutOthers := func(cell *chubbytest.Cell, leader int) {
+		cell.Cut(leader, (leader+2)%4)
+		cell.Cut(leader, (leader+3)%4)
+	}
+	t.Run("removed, with disks", func(t *testing.T) {
+		inBubble(t, 4, func(t *testing.T, cell *chubbytest.Cell) {
+			leader := cell.Index(cell.Leader())
+			time.Sleep(time.Second)
+			cutOthers(cell, leader)
+			// Any outcome will do.
+			_ = cell.Node(leader).RemoveMember(within(t, 100*time.Millisecond), fmt.Sprint("n", (leader+1)%4))
+			check(t, cell, leader)
+		})
+	})
+	t.Run("demoted, without disks", func(t *testing.T) {
+		inBubble(t, 4, func(t *testing.T, cell *chubbytest.Cell) {
+			cell.Delay(5*time.Millisecond, 5*time.Millisecond)
+			leader := cell.Index(cell.Leader())
+			slow := (leader + 1) % 4
+			awaitTrue(t, time.Minute, "all vote", func() bool { return hasVote(cell.Node(leader), 3) })
+			time.Sleep(2 * time.Second)
+			cell.Stall(slow)
+			awaitTrue(t, time.Minute, "the vote is taken", func() bool { return !hasVote(cell.Node(leader), slow) })
+			cell.Partition([]int{leader, slow})
+			cell.Resume(slow)
+			check(t, cell, leader)
+		}, expectThree)
+	})
+}
+
+// The cell leader gives a new member its vote while both are cut off from the others, so the next
+// leader overwrites the change. Nobody is told that the member votes, and the member asks again.
+func TestUncommittedVoteIsAskedForAgain(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		leader, other, _ := roles(cell)
+		cell.Delay(5*time.Millisecond, 5*time.Millisecond)
+		joiner := cell.Add()
+		awaitTrue(t, time.Minute, "the vote is given", func() bool { return hasVote(cell.Node(leader), joiner) })
+		cell.Partition([]int{leader, joiner})
+		soon, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		if err := cell.Node(leader).AddVoter(soon, "n3", "n3:1"); err == nil {
+			t.Error("AddVoter returns nil")
+		}
+		if !hasVote(cell.Node(joiner), joiner) || hasVote(cell.Node(other), joiner) {
+			t.Fatal("the entry did not reach the new member alone")
+		}
+		if cell.Node(joiner).Status().Ready {
+			t.Error("the new member is ready")
+		}
+		time.Sleep(5 * time.Second)
+		cell.Heal()
+		if err := cell.Node(joiner).WaitReady(within(t, time.Minute)); err != nil {
+			t.Fatal(err)
+		}
+		wantMembers(t, "when the new member is ready", cell.Node(other), []string{"n0", "n1", "n2", "n3"})
+	})
+}
