@@ -220,6 +220,8 @@ func (n *node) Configuration() raft.Configuration {
 	return raft.Configuration{Servers: n.conf}
 }
 
+func (n *node) Matched(raft.ServerID) (uint64, time.Duration, bool) { return 0, 0, false }
+
 func (n *node) Committed() raft.Configuration { return n.Configuration() }
 
 func (n *node) Serve(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, bool, error) {
