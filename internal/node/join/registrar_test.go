@@ -18,6 +18,7 @@ import (
 	"github.com/chubbygo/chubby/internal/base/life"
 	"github.com/chubbygo/chubby/internal/node/leadership"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/state"
 	"github.com/chubbygo/chubby/internal/storage"
 	"github.com/chubbygo/chubby/internal/transport"
 )
@@ -222,6 +223,8 @@ func (n *node) Configuration() raft.Configuration {
 
 func (n *node) Matched(raft.ServerID) (uint64, time.Duration, bool) { return 0, 0, false }
 
+func (n *node) Root() *state.State            { return state.New("c", 7) }
+func (n *node) Servers() raft.Configuration   { return n.Configuration() }
 func (n *node) Committed() raft.Configuration { return n.Configuration() }
 
 func (n *node) Serve(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, bool, error) {
