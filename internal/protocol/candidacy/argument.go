@@ -1,0 +1,52 @@
+package candidacy
+
+// # The rules
+//
+//  1. Each candidate keeps a card in Dir. Only the first in the order waits in the lock's queue. The
+//     queue stays fair, so Lock, RLock and candidates without a priority cannot starve.
+//  2. The first card is written after the first grant at the path. Before that it would make a
+//     directory of the path, which ends a reader's Observe.
+//  3. The order is: named by a switchover, already asking, not new, higher priority, started later.
+//     Starts are revisions, so no clock matters. An update replaces old processes by later ones, so
+//     the leadership moves at most once to an old process, and then to one that stays.
+//  4. A card is new for the first 5 s of each campaign. Otherwise a replica that crashes after each
+//     start would be first while it is dead, and a leader that steps down would follow itself. So
+//     rule 3 bounds the moves only of updates that take at least 5 s for a replica.
+//  5. A candidate that was passed over or preempted three times within an hour insists: it stays in
+//     the queue, and as leader it ignores Preempt. Otherwise a preferred replica that crashes
+//     whenever it leads would starve all others. The healthy candidate counts, because a crash
+//     erases the memory of the sick one. It counts only leaders whose cards are younger than its
+//     own, so that one bad update does not spoil the next. Switchovers do not count.
+//  6. Only the successor asks the leader to step down, and only from the head of the queue. A
+//     switchover merely invites it. So no leader yields to a candidate that was dead before.
+//  7. The invitation is one ephemeral file, for one generation. Of two switchovers at once, one fails.
+//  8. A leader that a switchover has installed is not preempted, which would undo the operator's work.
+//  9. A leader that is asked ends the context of its function, and releases the lock when that has
+//     returned. Nothing is taken from it.
+//  10. A candidate queues anyway if it cannot read or write the cards, or if it has seen the lock free
+//     for 1 s.
+//
+// # Never two leaders
+//
+// A candidate leads only by a grant of the lock, and stops as every holder does. This package only
+// chooses when to enter the queue, when to leave it, and when to release. A plain candidate may do
+// each of these at any time. So no card, however wrong or late, can make two leaders.
+//
+// # A leader in the end
+//
+// Let one candidate live and reach the cell. If the lock is free, the candidate learns it from the
+// event of the release, or by polling if it cannot watch, or after rereadMax if it has lost the right
+// to read. By rule 10 it queues at most 1 s later, whatever the cards say, and stays until it sees
+// the lock taken. The cards and the places of dead candidates end with their sessions.
+//
+// A healthy candidate is not starved by sick ones either. A sick leader campaigns again with a card
+// that is younger than that of the healthy candidate. So each further win of it is a pass, and after
+// three passes the healthy candidate stays in the fair queue, and then keeps the leadership (rule 5).
+//
+// # Reads that are left out
+//
+// If every candidate read all cards after each change, starting n candidates would cost n³. But a
+// change of one other card moves a candidate by at most one place. So the candidate with p cards
+// before it skips p-1 such changes, and reads after the next one: the earliest that can make it the
+// first. One change then causes about 1 + 1/2 + ... + 1/n reads. The lock, the invitation and the
+// candidate's own card can move it further, so their changes are never skipped.
