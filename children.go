@@ -88,6 +88,19 @@ func (c *Client) Children(ctx context.Context, dir string, o ListOptions) iter.S
 // [ListOptions].Contents, which gives it in parts. A dialled Client gets ErrConflict if its member
 // has an older release. The other errors are those of List.
 func (c *Client) ListContents(ctx context.Context, dir string) ([]Entry, error) {
+	stored, err := c.listContents(ctx, dir)
+	if err != nil {
+		return nil, callError(ctx, "list contents", dir, err)
+	}
+	list := make([]Entry, len(stored))
+	for i := range stored {
+		list[i] = publicEntry(stored[i])
+	}
+	return list, nil
+}
+
+// listContents is ListContents with contents that alias the answer.
+func (c *Client) listContents(ctx context.Context, dir string) ([]wire.Stored, error) {
 	q, err := c.childrenQuery(dir, ListOptions{Contents: true})
 	q.Most, q.Whole = maxListContentsChildren, true
 	var a wire.Answer
@@ -99,13 +112,9 @@ func (c *Client) ListContents(ctx context.Context, dir string) ([]Entry, error) 
 			"use Children with ListOptions.Contents", ErrTooLarge, maxListContentsChildren)
 	}
 	if err != nil {
-		return nil, callError(ctx, "list contents", dir, err)
+		return nil, err
 	}
-	list := make([]Entry, len(a.Entries))
-	for i := range a.Entries {
-		list[i] = publicEntry(a.Entries[i])
-	}
-	return list, nil
+	return a.Entries, nil
 }
 
 // queryChildrenPage queries the cell for one page of the children of a directory.

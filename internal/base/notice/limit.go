@@ -65,24 +65,30 @@ func (l *Limit) WithGroup(name string) slog.Handler { return &Limit{l.next.WithG
 // Handle passes r on, unless the same line was logged within the last minute.
 func (l *Limit) Handle(ctx context.Context, r slog.Record) error {
 	if r.Level >= slog.LevelInfo {
-		suppressed, pass := l.recent.admit(&r)
+		now := r.Time
+		if now.IsZero() {
+			now = time.Now()
+		}
+		suppressed, pass := l.recent.admit(&r, now)
 		if !pass {
 			return nil
 		}
-		if suppressed > 0 {
-			r = r.Clone()
-			r.AddAttrs(slog.Int("suppressed", suppressed))
-		}
+		r = addSuppressed(r, suppressed)
 	}
 	return l.next.Handle(ctx, r) // without the mutex: the handler is user code
 }
 
-// admit reports whether r may be logged, and how many dropped lines it should report.
-func (s *recentMessages) admit(r *slog.Record) (suppressed int, ok bool) {
-	now := r.Time
-	if now.IsZero() {
-		now = time.Now()
+// addSuppressed returns r with the number of lines that were dropped before it, if there were any.
+func addSuppressed(r slog.Record, suppressed int) slog.Record {
+	if suppressed > 0 {
+		r = r.Clone()
+		r.AddAttrs(slog.Int("suppressed", suppressed))
 	}
+	return r
+}
+
+// admit reports whether r may be logged, and how many dropped lines it should report.
+func (s *recentMessages) admit(r *slog.Record, now time.Time) (suppressed int, ok bool) {
 	var subject strings.Builder
 	r.Attrs(func(a slog.Attr) bool {
 		if a.Value.Kind() == slog.KindString {

@@ -1,0 +1,153 @@
+package elections_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+)
+
+func (s *stage) wantCandidates(want string) {
+	s.Helper()
+	list, others, err := s.cell.Leader().Candidates(s.Context(), path)
+	s.must(err)
+	var rows []string
+	for _, c := range list {
+		row := fmt.Sprint(c.Name, " ", c.Priority)
+		if c.Leads {
+			row += " leads"
+		}
+		if c.New {
+			row += " new"
+		}
+		rows = append(rows, row)
+	}
+	if got := fmt.Sprintf("%s; %d others", strings.Join(rows, ", "), others); got != want {
+		s.Errorf("the candidates are %q, want %q", got, want)
+	}
+}
+
+func TestCandidatesAreListedInTheirOrder(t *testing.T) {
+	run(t, "", 1, withDir, func(s *stage) {
+		s.wantCandidates("; 0 others")
+		var stops []func()
+		for i, opts := range []options{ordered(0), ordered(1), ordered(5), ordered(1), ordered(-2), nil} {
+			stops = append(stops, s.startNamed(fmt.Sprint("c", i), healthy, opts))
+			time.Sleep(6 * time.Second)
+		}
+		s.startNamed("late", healthy, ordered(9))
+		time.Sleep(time.Second)
+		s.wantCandidates("c0 0 leads, c2 5, c3 1, c1 1, c4 -2, late 9 new; 1 others")
+		stops[0]()
+		time.Sleep(time.Second)
+		s.wantCandidates("c2 5 leads, c3 1, c1 1, c4 -2, late 9 new; 1 others")
+	})
+}
+
+// The leader's function sees why it is to end, and keeps its leadership meanwhile. Its error ends no
+// RunLeader.
+func TestPreemptedLeader(t *testing.T) {
+	run(t, "", 1, withDir, func(s *stage) {
+		c := s.cell.Node(0)
+		terms, began := 0, time.Now()
+		err := c.RunLeader(s.Context(), path, nil, func(ctx context.Context, l *chubby.Leadership) error {
+			terms++
+			if terms == 2 {
+				return nil
+			}
+			stop := s.startNamed("preferred", healthy, ordered(1, chubby.Preempt(10*time.Second)))
+			time.AfterFunc(20*time.Second, stop)
+			<-ctx.Done()
+			if waited := time.Since(began); waited < 10*time.Second || waited > 11*time.Second {
+				s.Errorf("asked after %v, want 10s", waited)
+			}
+			if cause := context.Cause(ctx); !errors.Is(cause, chubby.ErrStepDown) || !strings.Contains(cause.Error(), "preferred") {
+				s.Errorf("the cause is %v", cause)
+			}
+			time.Sleep(3 * time.Second)
+			s.must(c.CheckSequencer(l.Context(), l.Sequencer()))
+			return errors.New("a batch was cut off")
+		}, chubby.Priority(0))
+		if err != nil || terms != 2 || len(s.log.with("a batch was cut off")) != 1 {
+			s.Errorf("RunLeader returned %v after %d terms; the log has %q", err, terms, s.log.with("stepping down"))
+		}
+	})
+}
+
+// With access control lists a candidate needs the right to read, too.
+func TestCandidateThatMayNotRead(t *testing.T) {
+	run(t, "", 3, withDir, func(s *stage) {
+		c, ctx := s.cell.Node(0), s.Context()
+		s.must(errOf(c.SetACL(ctx, "/", chubby.ACLNames{Read: "readers", Write: "all", ChangeACL: "all"})))
+		s.must(errOf(c.Txn(ctx, chubby.Txn{Then: []chubby.Op{
+			chubby.OpSet("/acl/all", []byte("*")), chubby.OpSet("/acl/readers", []byte("n0,n2")),
+		}})))
+		stop := s.on(0, healthy, ordered(0))
+		s.on(1, healthy, ordered(0))
+		time.Sleep(70 * time.Second)
+		if lines := s.log.with("Priority has no effect"); len(lines) != 1 || !strings.Contains(lines[0], "read") {
+			s.Errorf("the log has %q, want one line that names the right", lines)
+		}
+		if err := s.cell.Node(1).Switchover(ctx, path, ""); !errors.Is(err, chubby.ErrPermission) || errors.Is(err, chubby.ErrUncertain) {
+			s.Errorf("Switchover without the right: %v", err)
+		}
+		stop()
+		time.Sleep(time.Second)
+		s.wantLeader("n1")
+
+		s.on(2, healthy, ordered(0))
+		s.must(errOf(c.Set(ctx, "/acl/readers", []byte("*"))))
+		time.Sleep(6 * time.Second)
+		s.switchover("n2", time.Minute, nil)
+
+		// Now n1 waits outside the queue, behind n0, and hears nothing of the loss of its right.
+		stop = s.on(0, healthy, ordered(1))
+		time.Sleep(6 * time.Second)
+		s.must(errOf(c.Set(ctx, "/acl/readers", []byte("n0,n2"))))
+		stop()
+		time.Sleep(time.Minute)
+		if info, err := c.LockInfo(ctx, path); err != nil || info.Waiters != 1 {
+			s.Errorf("%d wait, want the candidate that may not read: %v", info.Waiters, err)
+		}
+	})
+}
+
+// Members and clients that cache take part, and their cached reads show each new leader.
+func TestCandidatesThatCache(t *testing.T) {
+	run(t, "", 3, func(o *chubby.Options) { o.CacheBytes = 1 << 20 }, func(s *stage) {
+		c := s.cell.DialWith(func(o *chubby.DialOptions) { o.CacheBytes = 1 << 20 })
+		s.three(healthy)
+		s.start(c, "dialled", healthy, ordered(1))
+		s.begin()
+		for _, step := range [][2]string{{"", "dialled"}, {"n1", "n1"}, {"n0", "n0"}} {
+			s.must(errOf(c.Get(s.Context(), path)))
+			s.must(c.Switchover(s.Context(), path, step[0]))
+			for _, reader := range []*chubby.Client{c, s.cell.Node(2).Client} {
+				if e, err := reader.Get(s.Context(), path); err != nil || string(e.Data) != step[1] {
+					s.Errorf("Get returned %q, %v; want %q", e.Data, err, step[1])
+				}
+			}
+		}
+	})
+}
+
+// The end of its session ends a RunLeader of that session, also while it waits outside the queue.
+func TestSessionEndsOutsideTheQueue(t *testing.T) {
+	run(t, "", 1, withDir, func(s *stage) {
+		for _, name := range []string{"a", "b"} {
+			s.startNamed(name, healthy, ordered(1))
+			time.Sleep(time.Second)
+		}
+		session, err := s.cell.Node(0).NewSession(s.Context(), chubby.SessionOptions{})
+		s.must(err)
+		time.AfterFunc(6*time.Second, func() { _ = s.cell.Node(0).EndSession(s.Context(), session.ID()) })
+		err = session.RunLeader(s.Context(), path, nil, func(context.Context, *chubby.Leadership) error { return nil }, ordered(0)...)
+		if !errors.Is(err, chubby.ErrSessionExpired) {
+			s.Errorf("RunLeader returned %v", err)
+		}
+	})
+}
