@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -10,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -155,6 +157,8 @@ func (c *cell) prepare(t *testing.T, what string) {
 		c.await(t, arg)
 	case "hold":
 		c.hold(t, arg)
+	case "elect":
+		c.elect(t, arg)
 	case "chubby":
 		if out, code := c.sh(t, what); code != 0 {
 			c.fatalf(t, "%s: %s", what, out)
@@ -181,20 +185,55 @@ func (c *cell) await(t *testing.T, text string) {
 // hold locks a path, in a session with a short lease, as somebody who never lets go.
 func (c *cell) hold(t *testing.T, path string) {
 	t.Helper()
+	if _, err := c.dial(t, 5*heartbeat).Lock(t.Context(), path); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// elect starts three candidates, of which the first leads.
+func (c *cell) elect(t *testing.T, path string) {
+	t.Helper()
+	client := c.dial(t, time.Minute)
+	var candidates sync.WaitGroup
+	t.Cleanup(candidates.Wait)
+	for i, name := range []string{"web-0", "web-1", "web-2"} {
+		s, err := client.NewSession(t.Context(), chubby.SessionOptions{Name: name})
+		if err != nil {
+			t.Fatal(err)
+		}
+		candidates.Go(func() {
+			_ = s.RunLeader(t.Context(), path, nil, func(ctx context.Context, _ *chubby.Leadership) error {
+				<-ctx.Done()
+				return nil
+			}, chubby.Priority(0))
+		})
+		for end := time.Now().Add(timeout); ; time.Sleep(50 * time.Millisecond) {
+			list, _, err := client.Candidates(t.Context(), path)
+			if len(list) == i+1 {
+				break
+			}
+			if time.Now().After(end) {
+				c.fatalf(t, "the candidates are %v: %v", list, err)
+			}
+		}
+	}
+}
+
+// dial returns a client that lasts until the end of the test.
+func (c *cell) dial(t *testing.T, lease time.Duration) *chubby.Client {
+	t.Helper()
 	secret, err := credential.Secret(c.secret)
 	if err != nil {
 		t.Fatal(err)
 	}
 	client, err := chubby.Dial(t.Context(), chubby.DialOptions{
-		Addrs: strings.Split(c.addrs(), ","), Cell: cellName, Secret: secret, SessionLease: 5 * heartbeat,
+		Addrs: strings.Split(c.addrs(), ","), Cell: cellName, Secret: secret, SessionLease: lease,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = client.Close() }) // its session was taken from it
-	if _, err := client.Lock(t.Context(), path); err != nil {
-		t.Fatal(err)
-	}
+	t.Cleanup(func() { _ = client.Close() }) // its session may have been taken from it
+	return client
 }
 
 // fatalf ends the test, with what the nodes have logged.
