@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -18,6 +19,11 @@ func (r *run) inflict(f Fault) {
 	r.begun.Add(1)
 	r.underWay.Add(1)
 	defer r.underWay.Add(-1)
+	if !isHarmless(f.Kind) {
+		r.harming.Add(1)
+		r.harmBegun.Store(true)
+		defer r.harming.Add(-1)
+	}
 	if leader := r.leader(); f.Leader && leader >= 0 && leader < r.plan.Nodes && f.Track == trackNodes+leader%r.plan.Breakers {
 		f.Node = leader
 	}
@@ -175,8 +181,12 @@ func (r *run) breakNode(f Fault) bool {
 	case Usurp:
 		r.cell.Stop(i)
 		done = r.runForeignCell(i, f.For)
+	case Starved, CPULimit, ShortPauses:
+		ctx, cancel := context.WithTimeout(context.Background(), f.For)
+		defer cancel()
+		r.loadNode(ctx, f, f.Kind, i)
 	}
-	if f.Kind != Usurp {
+	if f.Kind != Usurp && !slices.Contains(loadKinds, f.Kind) {
 		time.Sleep(f.For)
 	}
 	r.cell.SetFree(i, math.MaxInt64)

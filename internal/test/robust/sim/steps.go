@@ -34,6 +34,7 @@ var steps = []step{
 		take:     (*fleet).killServiceLeader,
 		noFaults: true,
 	},
+	{name: "service leader dies under load", fits: bearsFailure, take: (*fleet).killLeaderUnderLoad, noFaults: true},
 	{name: "witness added or dropped", fits: hasTwoVoters, take: (*fleet).toggleWitness},
 
 	{name: "update with surge", fits: isDeployment, take: (*fleet).updateWithSurge, noFaults: true},

@@ -33,6 +33,7 @@ var trials = map[Kind]func(*run, Fault) bool{
 	SetBack:  (*run).setDiskBack,
 	Clone:    (*run).cloneMember,
 	Silence:  (*run).stallHomeMember,
+	Load:     (*run).loadAllNodes,
 }
 
 // membersByID returns the members as a node knows them.

@@ -42,3 +42,4 @@ func TestDeploy(t *testing.T)   { quietly(t, Deploy, 2) }
 func TestNarrow(t *testing.T)   { quietly(t, Narrow, 2) }
 func TestSetBack(t *testing.T)  { quietly(t, SetBack, 2) }
 func TestClone(t *testing.T)    { quietly(t, Clone, 2) }
+func TestLoad(t *testing.T)     { quietly(t, Load, 3) }

@@ -168,6 +168,7 @@ func (r *run) awaitDiskUnneeded(i int) {
 	}
 	for r.register != nil && !waitUntil(20*time.Second, alone) {
 		r.count("disk needed")
+		r.register.clearFaults() // A register with many faults may never pass its check, and get its vote.
 		r.cell.Restart(i)
 		time.Sleep(10 * time.Second)
 		r.cell.Crash(i)
