@@ -44,6 +44,9 @@ var steps = []step{
 	{name: "green that crashes", fits: isDiskless, take: (*fleet).dropCrashingGreen, noFaults: true},
 	{name: "pods lost", fits: both(isDiskless, bearsFailure), take: (*fleet).losePods, noFaults: true},
 	{name: "most pods lost", fits: isDeployment, take: (*fleet).loseMostPods, noFaults: true},
+	{name: "restart in place", fits: isDeployment, take: (*fleet).restartSomePods, noFaults: true},
+	{name: "cached name", fits: both(isDeployment, hasRoom), take: (*fleet).restartBehindCachedName, noFaults: true},
+	{name: "zone outage", fits: both(isDeployment, hasNoSecret), take: (*fleet).loseZones, noFaults: true},
 
 	{name: "member added", fits: both(hasDisks, hasRoom), take: (*fleet).addMember},
 	{name: "member removed", fits: both(hasDisks, hasThreeVoters), take: (*fleet).removeAnyMember},
@@ -66,6 +69,7 @@ func always(*fleet) bool             { return true }
 func isDiskless(f *fleet) bool       { return f.config.diskless() }
 func isDeployment(f *fleet) bool     { return isDiskless(f) && hasThreeVoters(f) }
 func hasDisks(f *fleet) bool         { return !f.config.diskless() }
+func hasNoSecret(f *fleet) bool      { return !f.config.secret }
 func hasRoom(f *fleet) bool          { return len(f.replicas()) < 5 }
 func hasTwoVoters(f *fleet) bool     { return len(f.replicas()) == 2 }
 func hasThreeVoters(f *fleet) bool   { return len(f.replicas()) >= 3 }
