@@ -23,6 +23,7 @@ func bare(t *testing.T) (home string) {
 	}
 	home = t.TempDir()
 	t.Setenv("HOME", home)
+	t.Setenv("USERPROFILE", home) // its name on Windows
 	return home
 }
 
