@@ -218,7 +218,13 @@ type container struct {
 	}
 	StartupProbe, ReadinessProbe, LivenessProbe *probe
 	VolumeMounts                                []struct{ Name, MountPath string }
-	Lifecycle                                   any
+	Lifecycle                                   *lifecycle
+}
+
+// lifecycle has a container's hooks.
+type lifecycle struct {
+	PostStart any
+	PreStop   struct{ Sleep struct{ Seconds int } }
 }
 
 // probe is a container's probe, with the defaults that the API server has filled in.

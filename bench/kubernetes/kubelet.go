@@ -206,8 +206,18 @@ func (p *pod) supervise(ctx context.Context) error {
 	}
 }
 
-// terminate sends SIGTERM to the program, and kills it after the grace period or when ctx ends.
+// terminate sends SIGTERM to the program after its preStop hook, and kills it after the grace period
+// or when ctx ends.
 func (p *pod) terminate(ctx context.Context, cmd *exec.Cmd, exited chan struct{}, seconds int) {
+	if hooks := p.object.Spec.Containers[0].Lifecycle; hooks != nil {
+		sleep := min(hooks.PreStop.Sleep.Seconds, seconds)
+		seconds -= sleep
+		select {
+		case <-time.After(time.Duration(sleep) * time.Second):
+		case <-exited:
+		case <-ctx.Done():
+		}
+	}
 	_ = cmd.Process.Signal(syscall.SIGTERM)
 	select {
 	case <-exited:
@@ -225,8 +235,9 @@ func (p *pod) terminate(ctx context.Context, cmd *exec.Cmd, exited chan struct{}
 // prepareSandbox makes the pod's sandbox, with its volumes and variables.
 func (p *pod) prepareSandbox(ctx context.Context, n int) (err error) {
 	o, c, k := &p.object, &p.object.Spec.Containers[0], p.kubelet
-	if len(o.Spec.Containers) != 1 || c.Lifecycle != nil {
-		return errors.New("more than one container, or hooks: this program has no such pods")
+	hooks := c.Lifecycle
+	if len(o.Spec.Containers) != 1 || hooks != nil && (hooks.PostStart != nil || hooks.PreStop.Sleep.Seconds == 0) {
+		return errors.New("more than one container, or a hook but a sleep in preStop: this program has no such pods")
 	}
 	host := o.Spec.Hostname
 	if host == "" {
