@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/chubbygo/chubby/internal/base/notice"
 	"github.com/chubbygo/chubby/internal/node/leadership"
@@ -23,6 +24,9 @@ func (m *Monitor) Applied(b member.Batch) {
 	expired, crashed, listsChanged := 0, 0, false
 	for i := range b.Events {
 		listsChanged = listsChanged || b.Events[i].ChangesLists()
+		if e := &b.Events[i]; b.Current && e.Elects() && b.After.PublicEvent(e) {
+			m.elected.add(e.Path, time.Now())
+		}
 		switch e := &b.Events[i]; {
 		case e.Expired:
 			expired++

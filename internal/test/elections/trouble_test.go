@@ -1,0 +1,116 @@
+package elections_test
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbyhttp"
+)
+
+// fetch returns what h answers to a GET.
+func fetch(h http.Handler, target, accept string) string {
+	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, target, nil)
+	r.Header.Set("Accept", accept)
+	h.ServeHTTP(w, r)
+	return w.Body.String()
+}
+
+// wantText checks that text has each of parts, or lacks it if the part begins with "!".
+func (s *stage) wantText(text string, parts ...string) {
+	s.Helper()
+	for _, part := range parts {
+		if part, lacks := strings.CutPrefix(part, "!"); strings.Contains(text, part) == lacks {
+			s.Errorf("want %q in the text: %v\n%s", part, !lacks, text)
+		}
+	}
+}
+
+func TestPageShowsCandidates(t *testing.T) {
+	run(t, "", 1, withDir, func(s *stage) {
+		for i := range 13 {
+			s.startNamed(fmt.Sprintf("<c%d>", i), healthy, ordered(i%2))
+			time.Sleep(100 * time.Millisecond)
+		}
+		s.startNamed("plain", healthy, nil)
+		s.begin()
+		pages := chubbyhttp.Handler("", s.cell.Node(0))
+		s.wantText(fetch(pages, "/", "text/html"), "&lt;c0&gt; (priority 0)", "13 stand by", "!<c0>", "!no leader",
+			"next: &lt;c11&gt; (priority 1), &lt;c9&gt; (priority 1), ", "&lt;c6&gt; (priority 0) and 3 more")
+		s.wantText(fetch(pages, "/status.json", ""), `"waiting": 13`, `"priority": 1`)
+	})
+}
+
+func TestPageNamesFlappingElection(t *testing.T) {
+	run(t, "", 1, withDir, func(s *stage) {
+		node := s.cell.Node(0)
+		pages := chubbyhttp.Handler("", node)
+		stop := s.on(0, failsAfter(time.Second), nil)
+		time.Sleep(10 * time.Second)
+		s.wantText(fetch(pages, "/", ""), "!"+path)
+		time.Sleep(40 * time.Second)
+		stop()
+		for _, accept := range []string{"", "text/html"} {
+			s.wantText(fetch(pages, "/", accept), "HEALTHY", path+" has had 13 leaders in the last 10 minutes")
+			s.wantText(fetch(chubbyhttp.Pages{HideNames: true}.Handler("", node), "/", accept), "HEALTHY", "!"+path)
+		}
+		s.wantText(fetch(chubbyhttp.Pages{HideNames: true}.Handler("", node), "/metrics", ""), `path="hidden-`, "!"+path)
+		s.wantText(fetch(pages, "/metrics", ""), `chubby_election_wins_total{cell="test",path="/orders/leader"} 13`)
+
+		s.must(errOf(node.SetACL(s.Context(), "/", chubby.ACLNames{Read: "ops", Write: "ops", ChangeACL: "ops"})))
+		s.must(errOf(node.Set(s.Context(), "/acl/ops", []byte("n0"))))
+		time.Sleep(2 * time.Second)
+		for _, page := range []string{"/", "/status.json", "/metrics"} {
+			s.wantText(fetch(pages, page, ""), "!"+path)
+		}
+	})
+}
+
+func TestPageNamesElectionWithoutLeader(t *testing.T) {
+	run(t, "", 1, withDir, func(s *stage) {
+		node := s.cell.Node(0)
+		reader, err := node.RLock(s.Context(), path)
+		s.must(err)
+		s.startNamed("a", healthy, ordered(0))
+		s.startNamed("b", healthy, nil)
+		time.Sleep(2 * time.Second)
+		pages := chubbyhttp.Handler("", node)
+		s.wantText(fetch(pages, "/", "text/html"), "HEALTHY", path+" has 2 candidates and no leader", "shared mode")
+		s.must(reader.Unlock(s.Context()))
+		time.Sleep(2 * time.Second)
+		s.wantText(fetch(pages, "/", ""), "!no leader")
+	})
+}
+
+func TestMetricsOfDialledCandidates(t *testing.T) {
+	run(t, "", 1, withDir, func(s *stage) {
+		const leading, wins = `chubby_election_leading{cell="test",path="/orders/leader"} `, `chubby_election_wins_total{cell="test",path="/orders/leader"} `
+		a, b := s.cell.Dial(), s.cell.Dial()
+		stop := s.start(a, "a", healthy, ordered(0))
+		time.Sleep(time.Second)
+		s.start(b, "b", healthy, nil)
+		time.Sleep(time.Second)
+		s.wantText(fetch(chubbyhttp.Metrics(a), "/", ""), leading+"1", wins+"1")
+		s.wantText(fetch(chubbyhttp.Metrics(b), "/", ""), leading+"0", wins+"0")
+		stop()
+		time.Sleep(time.Second)
+		s.wantText(fetch(chubbyhttp.Metrics(a), "/", ""), "!"+leading, wins+"1") // it is no candidate any more
+		s.wantText(fetch(chubbyhttp.Metrics(b), "/", ""), leading+"1", wins+"1")
+
+		// Past the bound a standby reports nothing, because the leader's report may be left out.
+		s.start(a, "a", healthy, nil)
+		for i := range 150 {
+			s.must(errOf(a.Campaign(context.Background(), fmt.Sprint("/shards/", i), nil)))
+		}
+		time.Sleep(time.Second)
+		if n := len(a.Metrics()); n != 200 {
+			s.Errorf("%d metrics, want 100 of each name", n)
+		}
+		s.wantText(fetch(chubbyhttp.Metrics(a), "/", ""), "!"+leading)
+	})
+}
