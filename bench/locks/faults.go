@@ -33,6 +33,7 @@ func allFaults() []fault {
 		{name: "pause", inject: (*run).pauseHolder},
 
 		{name: "none", survivable: true, proxied: true, inject: func(*run) {}},
+		{name: "busy", survivable: true, inject: func(r *run) { r.holder.signal(busySignal) }},
 		{name: "reset", survivable: true, proxied: true, inject: func(r *run) { r.proxy.sever(severWithReset) }},
 		{name: "half-open", survivable: true, proxied: true, inject: func(r *run) { r.proxy.sever(severSilently) }},
 		{name: "restart", survivable: true, inject: func(r *run) { r.restartServers(r.system.stopSignal, 0) }},

@@ -9,8 +9,10 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"syscall"
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -71,6 +73,8 @@ func acquire(j job) grant {
 func runHolder(j job) {
 	terminated := make(chan os.Signal, 1)
 	signal.Notify(terminated, syscall.SIGTERM)
+	busy := make(chan os.Signal, 1)
+	signal.Notify(busy, busySignal)
 	samples := must(os.Create(filepath.Join(j.Dir, samplesFile)))
 	g := acquire(j)
 	defer g.release()
@@ -87,10 +91,39 @@ func runHolder(j job) {
 		}
 		select {
 		case <-ticks:
+		case <-busy:
+			occupyProcessor()
 		case <-terminated:
 			return
 		}
 	}
+}
+
+// busySignal makes A busy, with busyGoroutines on one processor.
+const (
+	busySignal     = syscall.SIGUSR1
+	busyGoroutines = 100
+)
+
+// occupyProcessor starts goroutines that keep the processor of Go's scheduler until they are
+// preempted, as computing would. They let the machine's core rest, because other runs share it.
+func occupyProcessor() {
+	runtime.GOMAXPROCS(1)
+	for range busyGoroutines {
+		go func() {
+			for {
+				sleepOnProcessor()
+			}
+		}()
+	}
+}
+
+// sleepOnProcessor is not inlined, so that its call is a point at which Go can preempt.
+//
+//go:noinline
+func sleepOnProcessor() {
+	t := syscall.NsecToTimespec(int64(50 * time.Millisecond))
+	_, _, _ = syscall.RawSyscall(syscall.SYS_NANOSLEEP, uintptr(unsafe.Pointer(&t)), 0, 0)
 }
 
 // runWaiter is process B. It waits for the lock, and keeps it until the run ends.
