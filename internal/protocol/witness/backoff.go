@@ -2,6 +2,7 @@ package witness
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/chubbygo/chubby/internal/protocol/register"
@@ -74,6 +75,7 @@ func (p *adaptiveTimeout) runRequest(ctx context.Context, request func(context.C
 		*p = adaptiveTimeout(min(4*took, attemptTimeout))
 	case took >= allowed && ctx.Err() == nil:
 		*p = adaptiveTimeout(min(2*allowed, attemptTimeout))
+		err = fmt.Errorf("the store has not answered within %v: %w", allowed, err)
 	}
 	return err
 }

@@ -50,10 +50,13 @@ func (s *oddStore) swapAfter(d time.Duration, version string, value []byte) erro
 	return nil
 }
 
-// judgeStore runs a pair until its witness has a vote, at most for a minute. It returns the cell
-// leader's last word on the witness.
-func judgeStore(t *testing.T, s *oddStore) (w chubby.WitnessStatus) {
-	cell := chubbytest.NewCell(t, 2, func(o *chubby.Options) { o.Witness = s })
+func (s *oddStore) newPair(t *testing.T) *chubbytest.Cell {
+	return chubbytest.NewCell(t, 2, func(o *chubby.Options) { o.Witness = s })
+}
+
+// judgeStore waits until the witness has a vote, at most for a minute. It returns the cell leader's
+// last word on the witness.
+func judgeStore(cell *chubbytest.Cell) (w chubby.WitnessStatus) {
 	for end := time.Now().Add(time.Minute); !w.Votes && time.Now().Before(end); time.Sleep(time.Second) {
 		w = cell.Leader().Status().Witness
 	}
@@ -67,7 +70,8 @@ func wantRefused(t *testing.T, w chubby.WitnessStatus) {
 	}
 }
 
-// A store compares, and replaces a moment later. Only the first race shows that.
+// A store compares, and replaces a moment later. Only the first race shows that. The other node
+// does not trust the store either, until the node that saw the race is started again.
 func TestStoreThatFailedTheProofStaysRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -79,7 +83,18 @@ func TestStoreThatFailedTheProofStaysRefused(t *testing.T) {
 			}
 			return s.swapAfter(5*time.Millisecond, version, value)
 		}
-		wantRefused(t, judgeStore(t, s))
+		cell := s.newPair(t)
+		wantRefused(t, judgeStore(cell))
+		first := cell.Index(cell.Leader())
+		if err := cell.Node(first).TransferLeadership(within(t, time.Minute), ""); err != nil {
+			t.Fatal(err)
+		}
+		wantRefused(t, judgeStore(cell))
+		cell.Stop(first)
+		cell.Restart(first)
+		if w := judgeStore(cell); !w.Votes {
+			t.Errorf("the store is not tested again after a restart: %+v", w)
+		}
 	})
 }
 
@@ -102,7 +117,7 @@ func TestThrottledStoreIsProved(t *testing.T) {
 				}
 				return s.swapAfter(0, version, value)
 			}
-			if w := judgeStore(t, s); !compares {
+			if w := judgeStore(s.newPair(t)); !compares {
 				wantRefused(t, w)
 			} else if !w.Votes {
 				t.Errorf("a sound store has no vote: %+v", w)
@@ -132,7 +147,7 @@ func TestStoreWithSlowConflictsGetsItsVote(t *testing.T) {
 			}
 			return ctx.Err()
 		}
-		if w := judgeStore(t, s); !w.Votes {
+		if w := judgeStore(s.newPair(t)); !w.Votes {
 			t.Errorf("a sound store has no vote: %+v", w)
 		}
 	})
