@@ -55,3 +55,24 @@ func TestSchedule(t *testing.T) {
 	step("a session with a short lease", 20*s, sessionSummary{shortestLease: s, nextDeadline: 21 * s}, keeperAction{nextCheckAt: 20*s + s/keepAlivesPerLease})
 	step("its end", 20*s, sessionSummary{shortestLease: s, nextDeadline: 20*s + 1}, keeperAction{nextCheckAt: 20*s + 1})
 }
+
+// A starved process waits longer for the answer to a KeepAlive, and sends the next one sooner. A
+// paused one does not.
+func TestScheduleOfStarvedProcess(t *testing.T) {
+	const s = time.Second
+	k := newKeepAliveSchedule(s / 5)
+	k.lease, k.randomDuration = 12*s, func(time.Duration) time.Duration { return 0 }
+	for _, c := range []struct{ now, late, timeout, pause time.Duration }{
+		{10 * s, s / 100, 12 * s / 10, 3 * s},
+		{20 * s, 9 * s, 12 * s / 10, 3 * s},
+		{30 * s, 2 * s, 6 * s, 3 * s / 4},
+		{35 * s, 0, 6 * s, 3 * s / 4},
+		{37 * s, 0, 12 * s / 10, 3 * s},
+	} {
+		k.recordLateness(c.now, c.late)
+		k.recordAnswer(c.now, c.now, true, true)
+		if timeout, pause := k.keepAliveTimeout(), k.nextSendAt-c.now; timeout != c.timeout || pause != c.pause {
+			t.Errorf("at %v: timeout %v and pause %v, want %v and %v", c.now, timeout, pause, c.timeout, c.pause)
+		}
+	}
+}
