@@ -56,6 +56,10 @@ type options struct {
 	rounds    int
 	steps     []string
 	clients   bool
+	inside    bool
+	replicas  int
+	surge     int
+	ready     time.Duration
 	cache     time.Duration
 	keep      bool
 	manifests []string
@@ -68,12 +72,19 @@ func parseFlags() (options, error) {
 	flag.IntVar(&o.rounds, "rounds", 1, "how often the steps are gone through with each manifest")
 	all := flag.String("steps", "update,drain,kill,crash,shrink,scale", "what is done to the pods, in this order")
 	flag.BoolVar(&o.clients, "clients", false, "the Deployment's pods run chubby serve, too, and clients lead")
+	flag.BoolVar(&o.inside, "inside", false, "the StatefulSet's pods run the service, too, and lead themselves")
+	flag.IntVar(&o.replicas, "replicas", manifestReplicas, "how many pods there are after the start, 3 to 16")
+	flag.IntVar(&o.surge, "surge", 1, "maxSurge of the Deployment; with 0, one pod may be unavailable")
+	flag.DurationVar(&o.ready, "ready", -1, "minReadySeconds; if negative, as in the manifest")
 	flag.DurationVar(&o.cache, "cache", 0, "how long the DNS gives the same answer")
 	flag.BoolVar(&o.keep, "keep", false, "keep the logs of all programs also when nothing is wrong")
 	flag.Parse()
 	o.manifests = flag.Args()
 	if len(o.manifests) == 0 {
 		o.manifests = []string{"examples/kubernetes/chubby.yaml", "examples/kubernetes/deployment.yaml"}
+	}
+	if o.replicas < manifestReplicas || o.replicas > 16 || o.surge < 0 {
+		return o, errors.New("use -replicas 3 to 16, and a -surge that is not negative")
 	}
 	o.steps = strings.Split(*all, ",")
 	for _, name := range o.steps {
@@ -161,7 +172,7 @@ func runInside(ctx context.Context) error {
 	if err := newBridge(); err != nil {
 		return err
 	}
-	c := &cluster{dir: filepath.Dir(self)}
+	c := &cluster{dir: filepath.Dir(self), replicas: o.replicas}
 	defer c.wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

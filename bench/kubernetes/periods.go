@@ -42,7 +42,7 @@ func campaign(ctx context.Context, run runLeaderFunc) error {
 		<-ctx.Done()
 		fmt.Fprintln(os.Stdout, "ends", int64(now()))
 		return nil
-	})
+	}, chubby.Priority(0))
 	if errors.Is(err, context.Canceled) {
 		return nil
 	}

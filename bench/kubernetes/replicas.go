@@ -54,7 +54,7 @@ func (c *cluster) rollOutCrash(ctx context.Context) error {
 	if err := c.setRevision(ctx, c.revision); err != nil {
 		return err
 	}
-	if err := c.awaitPods(ctx, replicas); err != nil {
+	if err := c.awaitPods(ctx, c.replicas); err != nil {
 		return err
 	}
 	return c.checkLeaderSince(began)
@@ -92,7 +92,7 @@ func (c *cluster) shrink(ctx context.Context) error {
 	if slices.ContainsFunc(pods, func(p podObject) bool { return slices.Contains(voters, p.Metadata.Name) }) {
 		return errors.New("the controller has kept a voter, although its deletion cost is the lowest")
 	}
-	if err := c.scale(ctx, replicas); err != nil {
+	if err := c.scale(ctx, c.replicas); err != nil {
 		return err
 	}
 	return c.checkLeaderSince(began)

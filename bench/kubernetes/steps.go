@@ -22,11 +22,12 @@ import (
 
 // cluster is Kubernetes, with the pods of one manifest at a time.
 type cluster struct {
-	api     *api
-	kubelet *kubelet
-	periods periods
-	dir     string
-	wg      sync.WaitGroup // waits for all goroutines that end with the run's context
+	api      *api
+	kubelet  *kubelet
+	periods  periods
+	dir      string
+	replicas int            // how many pods there are between two steps
+	wg       sync.WaitGroup // waits for all goroutines that end with the run's context
 
 	controller string // the path of the StatefulSet or Deployment
 	hasVolumes bool   // the pods have volumes
@@ -35,9 +36,10 @@ type cluster struct {
 }
 
 const (
-	replicas      = 3 // the number of pods in both manifests
-	machines      = 4
-	workerMachine = "office" // the machine of the workers, which is never drained
+	manifestReplicas = 3 // the number of pods in both manifests
+	movesMax         = 2 // how often an update may move the leadership
+	machines         = 4
+	workerMachine    = "office" // the machine of the workers, which is never drained
 )
 
 // prepareCluster creates the machines and volumes, and starts the DNS server and the kubelet.
@@ -49,6 +51,8 @@ func (c *cluster) prepareCluster(ctx context.Context, cache time.Duration) error
 		if err := c.kubelet.addNode(ctx, machineName(i)); err != nil {
 			return err
 		}
+	}
+	for i := range max(machines, c.replicas) {
 		name := fmt.Sprintf("volume-%d", i)
 		if err := c.api.create(ctx, core+"/persistentvolumes", map[string]any{
 			"apiVersion": "v1", "kind": "PersistentVolume", "metadata": map[string]string{"name": name},
@@ -115,13 +119,16 @@ func (c *cluster) testManifest(ctx context.Context, file string, o options) erro
 	// the cell is inside a service, whose pods lead.
 	c.revision, c.files, c.hasVolumes = "", 0, strings.Contains(manifest, "\nkind: StatefulSet\n")
 	c.kubelet.entry = "/bin/" + serviceName
-	clients := c.hasVolumes || o.clients
+	clients := c.hasVolumes && !o.inside || o.clients
 	if clients {
 		c.kubelet.entry = "/bin/chubby"
 	}
 	if err := c.runStep(ctx, "start", func(c *cluster, ctx context.Context) (err error) {
 		c.controller, err = c.api.apply(ctx, manifest)
 		if err != nil {
+			return err
+		}
+		if err := c.setStrategy(ctx, o); err != nil {
 			return err
 		}
 		if clients {
@@ -131,7 +138,10 @@ func (c *cluster) testManifest(ctx context.Context, file string, o options) erro
 				}
 			}
 		}
-		return c.awaitPods(ctx, replicas)
+		if err := c.awaitPods(ctx, manifestReplicas); err != nil {
+			return err
+		}
+		return c.scale(ctx, c.replicas)
 	}); err != nil {
 		return err
 	}
@@ -146,6 +156,20 @@ func (c *cluster) testManifest(ctx context.Context, file string, o options) erro
 		}
 	}
 	return c.deleteAllPods(ctx)
+}
+
+// setStrategy changes how the controller replaces pods, as far as the options say so.
+func (c *cluster) setStrategy(ctx context.Context, o options) error {
+	spec := make(map[string]any)
+	if o.ready >= 0 {
+		spec["minReadySeconds"] = int(o.ready.Seconds())
+	}
+	if !c.hasVolumes {
+		spec["strategy"] = map[string]any{
+			"rollingUpdate": map[string]int{"maxSurge": o.surge, "maxUnavailable": 1 - min(o.surge, 1)},
+		}
+	}
+	return c.api.patch(ctx, c.controller, mergeType, map[string]any{"spec": spec})
 }
 
 // runStep does something to the pods, and then checks the leaders and the cell's contents.
@@ -163,8 +187,12 @@ func (c *cluster) runStep(ctx context.Context, what string, do func(*cluster, co
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	leaders, longest, err := c.periods.summarizeSince(began)
-	fmt.Printf("  %-7s ready after %5.1f s; %d led, at last %s; longest time without a leader %.2f s\n",
-		what+":", ready.Seconds(), leaders, leader, longest.Seconds())
+	moves := leaders - 1
+	fmt.Printf("  %-7s ready after %5.1f s; %d moves, at last to %s; longest time without a leader %.2f s\n",
+		what+":", ready.Seconds(), moves, leader, longest.Seconds())
+	if what == "update" && moves > movesMax {
+		err = errors.Join(err, fmt.Errorf("the leadership has moved %d times", moves))
+	}
 	if err := errors.Join(err, c.checkAndAddFile(ctx)); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
@@ -260,7 +288,22 @@ func (c *cluster) replaceAllPods(ctx context.Context) error {
 	if err := c.setRevision(ctx, c.revision); err != nil {
 		return err
 	}
-	return c.awaitPods(ctx, replicas)
+	// Each pod has a wait of its own, because a large update takes longer than one wait may.
+	for n := 1; n < c.replicas; n++ {
+		if err := await(ctx, "the update", func() error {
+			pods, err := c.listPods(ctx)
+			pods = slices.DeleteFunc(pods, func(p podObject) bool {
+				return p.Metadata.Annotations[revisionAnnotation] != c.revision
+			})
+			if err == nil && len(pods) < n {
+				err = fmt.Errorf("only %d pods are new", len(pods))
+			}
+			return err
+		}); err != nil {
+			return err
+		}
+	}
+	return c.awaitPods(ctx, c.replicas)
 }
 
 // killPod kills the process of a pod, and waits until the kubelet has restarted it.
@@ -285,7 +328,7 @@ func (c *cluster) killPod(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	return c.awaitPods(ctx, replicas)
+	return c.awaitPods(ctx, c.replicas)
 }
 
 func (c *cluster) scale(ctx context.Context, n int) error {
@@ -303,7 +346,7 @@ func (c *cluster) scaleToZeroAndBack(ctx context.Context) error {
 	if !c.hasVolumes {
 		c.files = 0
 	}
-	return c.scale(ctx, replicas)
+	return c.scale(ctx, c.replicas)
 }
 
 func (c *cluster) cordon(ctx context.Context, machine string, closed bool) error {
@@ -359,7 +402,7 @@ func (c *cluster) drainTwo(ctx context.Context) error {
 	if refusals == 0 {
 		return errors.New("the PodDisruptionBudget has let two pods go at once")
 	}
-	if err := c.awaitPods(ctx, replicas); err != nil {
+	if err := c.awaitPods(ctx, c.replicas); err != nil {
 		return err
 	}
 	for _, node := range drained {
