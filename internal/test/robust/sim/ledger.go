@@ -135,13 +135,6 @@ func (l *ledger) leadService(ctx context.Context, p *process, s chubby.Sequencer
 	delete(l.leaders, p)
 }
 
-// hasLeader reports whether the service has a leader.
-func (l *ledger) hasLeader() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return len(l.leaders) > 0
-}
-
 func (l *ledger) isDataLossAllowed() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -180,7 +180,7 @@ func (f *fleet) killLeaderUnderLoad() {
 	if !f.awaitCondition(func() bool {
 		// A process that lost its power earlier may still be in the queue, and would cost a lease.
 		victim = f.ledger.serviceLeader()
-		return victim != nil && victim.node.Status().Waiters == len(f.replicas())-1
+		return victim != nil && f.allWaitToLead(victim)
 	}) {
 		f.fatalf("the service has no leader, or not all other processes wait to lead")
 	}

@@ -30,11 +30,18 @@ var steps = []step{
 	{name: "restart of all", fits: always, take: (*fleet).restartAll},
 	{
 		name:     "service leader dies",
-		fits:     both(releasesOnCrash, bearsFailure),
+		fits:     both(keepsItsLeader, both(releasesOnCrash, bearsFailure)),
 		take:     (*fleet).killServiceLeader,
 		noFaults: true,
 	},
-	{name: "service leader dies under load", fits: bearsFailure, take: (*fleet).killLeaderUnderLoad, noFaults: true},
+	{
+		name:     "service leader dies under load",
+		fits:     both(keepsItsLeader, bearsFailure),
+		take:     (*fleet).killLeaderUnderLoad,
+		noFaults: true,
+	},
+	{name: "switchovers", fits: hasOrder, take: (*fleet).switchServiceLeader, noFaults: true},
+	{name: "sick candidates", fits: hasOrder, take: (*fleet).sickenAllButOne, noFaults: true},
 	{name: "witness added or dropped", fits: hasTwoVoters, take: (*fleet).toggleWitness},
 
 	{name: "update with surge", fits: isDeployment, take: (*fleet).updateWithSurge, noFaults: true},
