@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
 	chubbygrpc "github.com/chubbygo/chubby/contrib/grpc"
 	"github.com/chubbygo/chubby/fence"
@@ -65,7 +66,7 @@ type replica struct {
 	ended  chan error // of RunLeader
 }
 
-func start(t *testing.T, cell *chubbytest.Cell, i int, next healthpb.HealthServer, drain time.Duration) *replica {
+func start(t *testing.T, cell *chubbytest.Cell, i int, next healthpb.HealthServer, drain time.Duration, opts ...chubby.LockOption) *replica {
 	t.Helper()
 	node := cell.Node(i)
 	if err := node.WaitReady(t.Context()); err != nil {
@@ -83,7 +84,7 @@ func start(t *testing.T, cell *chubbytest.Cell, i int, next healthpb.HealthServe
 	t.Cleanup(r.server.Stop)
 	var ctx context.Context
 	ctx, r.stop = context.WithCancel(context.Background())
-	go func() { r.ended <- node.RunLeader(ctx, orders, []byte(r.addr), r.leader.Lead) }()
+	go func() { r.ended <- node.RunLeader(ctx, orders, []byte(r.addr), r.leader.Lead, opts...) }()
 	return r
 }
 
@@ -91,6 +92,54 @@ func start(t *testing.T, cell *chubbytest.Cell, i int, next healthpb.HealthServe
 func (r *replica) resign() {
 	r.stop()
 	<-r.ended
+}
+
+// The leader is moved round while clients go on. No call fails, and each order is made once.
+func TestLeaderSwitchover(t *testing.T) {
+	cell := chubbytest.NewCell(t, 3)
+	cell.Leader()
+	next := &resource{made: make(map[string]int)}
+	for i := range 3 {
+		defer start(t, cell, i, next, 0, chubby.Priority(0)).resign()
+	}
+	observer := cell.Dial()
+	conn, err := grpc.NewClient("chubby-leader://"+orders, append(chubbygrpc.ToLeader(observer), grpc.WithTransportCredentials(insecure.NewCredentials()))...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	for list := []chubby.Candidate{}; len(list) < 3; time.Sleep(10 * time.Millisecond) {
+		if list, _, err = observer.Candidates(t.Context(), orders); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	ctx, stop := context.WithCancel(t.Context())
+	var callers sync.WaitGroup
+	for c := range 4 {
+		callers.Go(func() {
+			for n := 0; ctx.Err() == nil; n++ {
+				if _, err := healthpb.NewHealthClient(conn).Check(t.Context(), &healthpb.HealthCheckRequest{Service: fmt.Sprint(c, ".", n)}); err != nil {
+					t.Errorf("a call failed: %v", err)
+				}
+			}
+		})
+	}
+	for i := range 9 {
+		if err := observer.Switchover(ctx, orders, fmt.Sprint("n", i%3)); err != nil {
+			t.Error(err)
+		}
+		if _, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{Service: fmt.Sprint("after ", i)}); err != nil {
+			t.Errorf("a call failed: %v", err)
+		}
+	}
+	stop()
+	callers.Wait()
+	for order, times := range next.made {
+		if times != 1 {
+			t.Errorf("order %s was made %d times", order, times)
+		}
+	}
 }
 
 // All servers are restarted, one after the other and the leader each time, while clients go on. No
