@@ -17,10 +17,14 @@ package candidacy
 //     whenever it leads would starve all others. The healthy candidate counts, because a crash
 //     erases the memory of the sick one. It counts only leaders whose cards are younger than its
 //     own, so that one bad update does not spoil the next. Switchovers do not count.
+//     A pass is forgiven when its leader says that its program has stopped it, as in an update.
+//     Otherwise three healthy updates would put a canary in charge. A sick program may stop in that
+//     way too, so twelve passes within an hour count even if they were forgiven.
 //  6. Only the successor asks the leader to step down, and only from the head of the queue. A
 //     switchover merely invites it. So no leader yields to a candidate that was dead before.
 //  7. The invitation is one ephemeral file, for one generation. Of two switchovers at once, one fails.
 //  8. A leader that a switchover has installed is not preempted, which would undo the operator's work.
+//     A switchover to the present leader installs it too.
 //  9. A leader that is asked ends the context of its function, and releases the lock when that has
 //     returned. Nothing is taken from it.
 //  10. A candidate queues anyway if it cannot read or write the cards, or if it has seen the lock free
@@ -41,7 +45,7 @@ package candidacy
 //
 // A healthy candidate is not starved by sick ones either. A sick leader campaigns again with a card
 // that is younger than that of the healthy candidate. So each further win of it is a pass, and after
-// three passes the healthy candidate stays in the fair queue, and then keeps the leadership (rule 5).
+// at most twelve passes the healthy candidate stays in the fair queue, and then keeps the leadership (rule 5).
 //
 // # Reads that are left out
 //
