@@ -212,10 +212,11 @@ func names(t *testing.T, d *database) {
 	}
 }
 
-// A holder that uses the SQL of docs/recipes.md and one that uses sqlfence refuse each other.
+// A holder that uses the SQL in the comment of sqlfence and one that uses sqlfence refuse each other.
 func otherLanguage(t *testing.T, d *database) {
-	page, err := os.ReadFile("../../docs/recipes.md")
-	blocks := regexp.MustCompile("(?s)```sql\n(.*?)```").FindAllStringSubmatch(string(page), -1)
+	page, err := os.ReadFile("../../fence/sqlfence/sqlfence.go")
+	blocks := regexp.MustCompile(`(?s)\t((?:INSERT INTO|UPDATE) chubby_fence .*?;)\n`).
+		FindAllStringSubmatch(strings.ReplaceAll(string(page), "\n//", "\n"), -1)
 	if err != nil || len(blocks) != 2 {
 		t.Fatalf("%d blocks of SQL in the page, %v", len(blocks), err)
 	}
