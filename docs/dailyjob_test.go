@@ -34,7 +34,7 @@ func TestDailyJob(t *testing.T) {
 	}
 	try := func(what, variables string, wantCode int, wantOutput bool) {
 		t.Helper()
-		if out, code := c.sh(t, "set +e; export "+variables+"\n"+job); code != wantCode || (out != "") != wantOutput {
+		if out, code := c.sh(t, "set -e; export "+variables+"\n"+job); code != wantCode || (out != "") != wantOutput {
 			c.fatalf(t, "%s: code %d, want %d; output: %q", what, code, wantCode, out)
 		}
 	}
