@@ -195,7 +195,7 @@ const (
 	testTimeout = time.Minute
 	// triesMost is how often a test may pass before its mutant counts as alive. Some faults show only
 	// in some orders of goroutines.
-	triesMost = 20
+	triesMost = 40
 )
 
 // runTest runs the mutant's test until it fails, at most runs times.
