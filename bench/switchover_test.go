@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"slices"
@@ -20,14 +21,22 @@ import (
 // BenchmarkSwitchover moves the leader of three replicas round, while callers post to all of them
 // without a pause. Each request makes a fenced write, and none may fail.
 func BenchmarkSwitchover(b *testing.B) {
-	for _, callers := range []int{0, 8} {
-		b.Run(fmt.Sprint("callers=", callers), func(b *testing.B) { benchSwitchover(b, callers) })
+	for _, disks := range []bool{true, false} {
+		for _, callers := range []int{0, 8} {
+			b.Run(fmt.Sprintf("disks=%v/callers=%d", disks, callers), func(b *testing.B) {
+				benchSwitchover(b, callers, openCell(b, 3, func(o *chubby.Options) {
+					if !disks {
+						o.Dir, o.Join, o.Expect = "", slices.Collect(maps.Values(o.Peers)), len(o.Peers)
+						o.Peers = nil
+					}
+				}))
+			})
+		}
 	}
 }
 
-func benchSwitchover(b *testing.B, callers int) {
+func benchSwitchover(b *testing.B, callers int, nodes []*chubby.Node) {
 	const path = "/bench/leader"
-	nodes := openCell(b, 3)
 	var replicas, load sync.WaitGroup
 	defer replicas.Wait()
 	ctx, stop := context.WithCancel(b.Context())
