@@ -2,12 +2,14 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/hook"
 )
 
 // loadKinds are the faults of a process that shares its processor with a busy service. They destroy
@@ -90,9 +92,17 @@ func (r *run) loadNode(ctx context.Context, f Fault, kind Kind, i int) {
 // judgeDeadHolder lets a dialled client take a lock and die, and reports whether the lock moved
 // before ctx ended.
 func (r *run) judgeDeadHolder(ctx context.Context, path string, renewed func() bool) (moved bool) {
-	holder := r.cell.DialWith(func(o *chubby.DialOptions) { o.SessionLease, o.Logger = r.plan.Lease, nil })
-	_, err := holder.Lock(ctx, path)
-	if r.cell.CrashClient(holder); err != nil {
+	host := r.net.Host("doomed")
+	holder, err := r.dialWith(ctx, "doomed", host, 0, r.plan.Nodes, func(o *chubby.DialOptions) { o.CacheBytes = 0 })
+	if err != nil {
+		return false // strangers may have the members' addresses
+	}
+	// If only a stranger has answered, the client is in a cell without this file.
+	if _, err = holder.Get(ctx, account(0)); err == nil {
+		_, err = holder.Lock(ctx, path)
+	}
+	host.Die(hook.PoweredOff)
+	if err := errors.Join(err, holder.Close()); err != nil {
 		return false
 	}
 	moved, err = lockJudge{
