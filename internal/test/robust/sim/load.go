@@ -202,7 +202,9 @@ func (f *fleet) killLeaderUnderLoad() {
 		rng := rand.New(rand.NewPCG(f.rng.Uint64(), 0))
 		loads = append(loads, startTask(func(ctx context.Context) { fault.inject(ctx, f, rng, p) }))
 	}
-	f.sleep(5 * time.Second)
+	if !hasWitness(f) { // in a pair the victim would go on alone meanwhile, and the cell would wait for it
+		f.sleep(5 * time.Second)
+	}
 	f.stop(r, powerCut)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*healTime)
 	defer cancel()
