@@ -7,7 +7,7 @@ import (
 // An election in trouble is named, and changes neither the cell's verdict nor the exit code.
 func TestStatusNamesFlappingElection(t *testing.T) {
 	t.Parallel()
-	o := operate(t, 1, false)
+	o := operate(t, 1, false, listenAnywhere)
 	for range 11 {
 		l, err := o.nodes["a"].Campaign(t.Context(), "/my jobs", nil)
 		if err == nil {
