@@ -49,8 +49,12 @@ func TestBothHaveAll(t *testing.T) {
 	prometheusHas := map[string]int{}
 	for _, f := range families {
 		prometheusHas[f.GetName()] = len(f.GetMetric())
-		if l := f.GetMetric()[0].GetLabel()[0]; l.GetName() != "cell" || l.GetValue() != "orders" {
-			t.Errorf("%s has the label %v", f.GetName(), l)
+		labels := map[string]string{}
+		for _, l := range f.GetMetric()[0].GetLabel() {
+			labels[l.GetName()] = l.GetValue()
+		}
+		if labels["cell"] != "orders" {
+			t.Errorf("%s has the labels %v", f.GetName(), labels)
 		}
 	}
 
