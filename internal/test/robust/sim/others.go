@@ -78,6 +78,9 @@ func (r *run) overtakeSnapshot(f Fault) bool {
 	}
 	r.cell.Heal()
 	<-written
+	// If the node was down, a later snapshot is the delayed one. The fault lasts until that goes on.
+	s.linger.Store(false)
+	waitUntil(time.Minute, func() bool { return !s.waits.Load() })
 	time.Sleep(20 * time.Millisecond) // lets raft record the snapshot
 	if now, newest := lastSnapshotIndex(r.cell.Node(f.Node)), s.newest.Swap(0); now < newest {
 		r.fail("raft at %s went back from the snapshot of entry %d to that of %d", id, newest, now)
@@ -92,6 +95,8 @@ func (r *run) overtakeSnapshot(f Fault) bool {
 // delaySnapshot keeps a node's own snapshot from its disk until a newer state has come from the
 // cell leader, for at most 5 s.
 func (r *run) delaySnapshot(s *seat) {
+	s.waits.Store(true)
+	defer s.waits.Store(false)
 	for end, before := time.Now().Add(5*time.Second), s.taken.Load(); time.Now().Before(end); {
 		came := s.taken.Load() != before
 		time.Sleep(20 * time.Millisecond)
