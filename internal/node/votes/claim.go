@@ -1,6 +1,7 @@
 package votes
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
@@ -13,10 +14,12 @@ import (
 // Claim is the request of a fresh disk (an empty data directory) to replace the member with the
 // same ID, as the cell leader sees it.
 type Claim struct {
-	Old    raft.ServerID // the member that is to be replaced
-	Wanted bool          // an operator asked for the replacement, so AutoReplace need not pass
-	Back   bool          // a process with the old disk answers now
+	Old  raft.ServerID // the member that is to be replaced
+	Back bool          // a process with the old disk answers now
 }
+
+// ErrTooEarly means that a new leader has not yet given the old member enough time to answer.
+var ErrTooEarly = errors.New("the leader has only begun to look at the members")
 
 // Judge decides whether the old member may be removed for the fresh disk, and returns nil if so.
 // An error says what the claim waits for. The result in is then the time until the claim is granted
@@ -28,12 +31,14 @@ func (c Claim) Judge(t Table) (in time.Duration, why error) {
 	left, silent := t.countVoters(c.Old, func(m Member) bool { return m.Answers })
 	old, _ := t.Find(c.Old)
 	switch {
+	case !t.Checked, old.GivenUp && !old.Answers && old.Lasts < t.Gone:
+		return 0, ErrTooEarly
 	case old.Answers || c.Back:
 		return 0, fmt.Errorf("%w: the old disk of %s still answers", fault.ErrConflict, id)
 	case 2*len(silent) >= left:
 		return 0, fmt.Errorf("%w: of the %d voters left without %s only %d answer (silent: %s); start those first",
 			fault.ErrNoQuorum, left, id, left-len(silent), joinNames(silent))
-	case c.Wanted:
+	case old.GivenUp:
 		return 0, nil
 	case after == 0:
 		return 0, fmt.Errorf("%w: %s is a member with another disk, silent for %v, and AutoReplace is not set; "+

@@ -24,18 +24,19 @@ func TestClaim(t *testing.T) {
 		{"not yet", well, well, away, false, after, false, false, time.Minute, "silent for 4m0s of 5m0s"},
 		{"a person wants it", well, well, away, false, after, true, false, 0, ""},
 		{"a person wants it, and nothing else does", well, well, away, false, 0, true, false, 0, ""},
+		{"a person wants it, and the leader is new", well, well, Liveness{}, false, 0, true, false, 0, "only begun"},
 		{"only a person can", well, well, dead, false, 0, false, false, 0, "AutoReplace is not set"},
 		{"the old disk answers", well, well, well, false, after, true, false, 0, "still answers"},
 		{"the old disk answers elsewhere", well, well, dead, false, after, true, true, 0, "still answers"},
 		{"without it there is no majority", well, away, dead, false, after, true, false, 0, "of the 2 voters left without c only 1 answer (silent: b)"},
 		{"nor is there without a nonvoter", well, away, dead, true, after, true, false, 0, "only 1 answer"},
 	} {
-		cell := Table{Rules: Rules{AutoReplace: c.after}, Members: []Member{
+		cell := Table{Rules: Rules{AutoReplace: c.after, Gone: time.Second}, Checked: true, Members: []Member{
 			{ID: "a.x", Voter: true, Liveness: c.a},
 			{ID: "b.x", Voter: true, Liveness: c.b},
-			{ID: "c.x", Voter: !c.nonvoter, Liveness: c.c},
+			{ID: "c.x", Voter: !c.nonvoter, Liveness: c.c, GivenUp: c.wanted},
 		}}
-		in, why := Claim{Old: "c.x", Wanted: c.wanted, Back: c.back}.Judge(cell)
+		in, why := Claim{Old: "c.x", Back: c.back}.Judge(cell)
 		if in != c.in || (why == nil) != (c.text == "") || why != nil && !strings.Contains(why.Error(), c.text) {
 			t.Errorf("%s: in %v, %v, want %v, %q", c.name, in, why, c.in, c.text)
 		}

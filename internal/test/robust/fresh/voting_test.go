@@ -359,7 +359,7 @@ func (m voting) offer(s cellState, term uint8, then after) {
 func (s *cellState) grants(v uint8, old int) bool {
 	const after = time.Minute
 	id := func(i int) raft.ServerID { return raft.ServerID(fmt.Sprint(pods[s.server[i].pod], ".", i)) }
-	table := votes.Table{Rules: votes.Rules{AutoReplace: after}}
+	table := votes.Table{Rules: votes.Rules{AutoReplace: after}, Checked: true}
 	for i := range s.server {
 		if v>>i&1 != 0 {
 			seen := votes.Liveness{Answers: s.server[i].there && i != old, Lasts: after}
