@@ -18,7 +18,7 @@ import (
 const module = "github.com/chubbygo/chubby"
 
 // releases are the released commits, the newest first.
-var releases = []string{"abc3d91", "5a29883", "ad97e7b", "002a893"}
+var releases = []string{"79b2db0", "abc3d91", "5a29883", "ad97e7b", "002a893"}
 
 //go:embed exceptions.txt
 var exceptionsText string
