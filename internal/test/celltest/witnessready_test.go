@@ -159,6 +159,30 @@ func TestWitnessReadyIsTrue(t *testing.T) {
 	}
 }
 
+// After a slow answer a node waits long for the other one, which may be less patient and go on alone.
+// So neither node says that it is ready while it waits.
+func TestWitnessPatientNodesAreNotReady(t *testing.T) {
+	t.Parallel()
+	const heartbeat = 200 * time.Millisecond
+	inPair(t, func(t *testing.T, p testPair) {
+		p.Partition([]int{0}, []int{1})
+		time.Sleep(3 * heartbeat)
+		p.Heal()
+		time.Sleep(8 * heartbeat)
+		p.lead = p.Index(p.Leader())
+		awaitTolerance(t, p.Node(p.lead), time.Second)
+		awaitReady(t, p.Node(1-p.lead))
+
+		p.Partition([]int{0}, []int{1})
+		time.Sleep(2 * heartbeat)
+		for _, n := range p.Nodes() {
+			if s := n.Status(); s.Ready && len(s.Witness.Holders) != 1 {
+				t.Errorf("%s is %s and ready, with the witness %+v", s.ID, s.Role, s.Witness)
+			}
+		}
+	}, func(o *chubby.Options) { o.HeartbeatTimeout = heartbeat })
+}
+
 // An outage of the store takes no node out of service, and keeps none from starting.
 func TestWitnessOutageLeavesNodesReady(t *testing.T) {
 	t.Parallel()
