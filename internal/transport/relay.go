@@ -161,9 +161,10 @@ func (r *relayedConn) Close() error {
 // connectThrough asks the member by to connect this node with the member to.
 func (t *Transport) connectThrough(ctx context.Context, by, to raft.ServerID) (net.Conn, error) {
 	err := fmt.Errorf("no address of %s is known", by)
-	for _, addr := range t.peer(by, "").addrs() {
+	relay := t.peer(by, "")
+	for _, addr := range relay.addrs() {
 		var s *Stream
-		s, err = t.openStream(ctx, addr, wire.Relay, to)
+		s, err = t.openStreamWith(ctx, relay.dial, addr, wire.Relay, to)
 		if err == nil {
 			return &relayedConn{Conn: s.conn, relayID: s.peer.Server, relayStream: s}, nil
 		}
@@ -219,7 +220,7 @@ func (p *peer) findAddr(ctx context.Context) (string, error) {
 	err := fmt.Errorf("no address of %s is known", p.id)
 	for _, addr := range p.addrs() {
 		var s *Stream
-		s, err = p.t.openStream(ctx, addr, wire.Found, p.id)
+		s, err = p.t.openStreamWith(ctx, p.dial, addr, wire.Found, p.id)
 		if err == nil {
 			s.Fail(net.ErrClosed)
 			return addr, nil
@@ -239,11 +240,12 @@ func (t *Transport) dialRelayTarget(ctx context.Context, to raft.ServerID) (net.
 	}
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout) // the dialler waits no longer than this
 	defer cancel()
-	addr, err := t.peer(to, "").findAddr(ctx)
+	target := t.peer(to, "")
+	addr, err := target.findAddr(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return t.connect(ctx, addr)
+	return t.connectWith(ctx, target.dial, addr)
 }
 
 // serveRelay copies bytes both ways between the dialler and the target member, until one of them

@@ -24,6 +24,28 @@ func (n slowNames) LookupHost(ctx context.Context, host string) (hook.Hosts, err
 	return hook.Hosts{host}, ctx.Err()
 }
 
+// The line between two members breaks while the name service is slow. They reach each other through
+// the third, without a further lookup for each part of the way.
+func TestRelayDoesNotWaitForNames(t *testing.T) {
+	t.Parallel()
+	var slow atomic.Bool
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		for _, id := range []string{"n1", "n2", "n0"} { // so that each has dialled the others
+			if err := cell.Leader().TransferLeadership(within(t, time.Minute), id); err != nil {
+				t.Fatal(err)
+			}
+			mustSet(t, cell.Node(0), "/a", id)
+		}
+		time.Sleep(time.Minute) // no answer of the name service is cached any more
+		slow.Store(true)
+		cell.Cut(0, 2)
+		cell.Cut(2, 0)
+		if _, err := cell.Node(2).Set(within(t, 12*time.Second), "/a", nil); err != nil {
+			t.Error(err)
+		}
+	}, func(o *chubby.Options) { o.Network = slowNames{o.Network, &slow} })
+}
+
 // The cell leader dies while the name service is slow, and the streams between the others have
 // broken. They go on at once, at the addresses at which they reached each other before.
 func TestFailoverDoesNotWaitForNames(t *testing.T) {
