@@ -1,9 +1,11 @@
 package celltest
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -177,6 +179,33 @@ func TestVoteOnlyWhenCaughtUp(t *testing.T) {
 		l.check(cell.Nodes()...)
 		if l.worst > 100*time.Millisecond {
 			t.Errorf("a write took %v", l.worst)
+		}
+	})
+}
+
+// A nonvoter's disk is too slow to write each entry by itself. It keeps up with larger requests, and
+// gets its vote while the writes go on.
+func TestSlowerDiskGetsItsVote(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
+		awaitReady(t, cell.Node(cell.Add(func(o *chubby.Options) {
+			o.Nonvoter = true
+			o.Hooks.Disk.Takes.Store(int64(20 * time.Millisecond))
+		})))
+		ctx, stop := context.WithCancel(t.Context())
+		var writer sync.WaitGroup
+		defer writer.Wait()
+		defer stop()
+		writer.Go(func() {
+			for ; ctx.Err() == nil; pause(ctx, 10*time.Millisecond) {
+				if _, err := cell.Node(0).Set(ctx, "/a", nil); err != nil && ctx.Err() == nil {
+					t.Error(err)
+				}
+			}
+		})
+		time.Sleep(3 * time.Second)
+		if err := cell.Node(0).AddVoter(within(t, 10*time.Second), "n1", "n1:1"); err != nil {
+			t.Error(err)
 		}
 	})
 }
