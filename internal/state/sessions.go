@@ -197,3 +197,10 @@ func (s *State) SessionNonce(id uint64) (nonce [16]byte) {
 	}
 	return nonce
 }
+
+// SessionFloor returns the greatest session id that was ever opened in a slot, or 0. Only greater
+// ids can still be opened in that slot.
+func (s *State) SessionFloor(slot uint32) uint64 {
+	floor, _ := s.floors.get(slotKey(slot))
+	return floor
+}

@@ -24,3 +24,8 @@ package server
 // the first event of a session, so the member checks the owner then (Clients.checkOpenedSession),
 // and no client learns of another client's grants. A client that names another principal's session
 // after the opening is refused at once.
+//
+// A member stops tracking a session when it applies the session's end. A call may name the session
+// after that, so the member tracks no session that its state shows to be over
+// (member.IsSessionOver). An id that the cell has never opened stays tracked until the stream ends.
+// A correct client names such ids only once, after the cell was restored from a backup.
