@@ -1,0 +1,147 @@
+package chubby
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/base/pace"
+	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/protocol/cell"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/session"
+	"github.com/chubbygo/chubby/internal/session/holder"
+	"github.com/chubbygo/chubby/internal/state/command"
+)
+
+// These tests check the steps of the holder's argument against a real member. Each has its own
+// session.Set, so that the test decides when the keeper starts.
+
+// newSessionSet returns a Set on the cell to, whose keeper does not run yet.
+func newSessionSet(n *Node, to cell.Cell, listener session.Listener) *session.Set {
+	return session.NewSet(session.Config{
+		Cell: to, Calls: new(pace.Calls), Principal: n.principal, Listener: listener,
+		Default:   session.Options{Name: "test", Lease: n.terms.lease, Grace: n.terms.grace},
+		Heartbeat: n.terms.heartbeat, Clock: n.terms.clock, Logger: slog.New(slog.DiscardHandler),
+
+		PrepareOpen:  func(context.Context, *command.Command, bool) error { return nil },
+		Admit:        func(context.Context, command.Command) error { return nil },
+		NoteRevision: func(uint64) {},
+	})
+}
+
+// endListener blocks in SessionEnded until its channel is closed. A nil channel does not block.
+type endListener chan struct{}
+
+func (endListener) SessionOpened(*session.Session)                                             {}
+func (endListener) StateChanged(*session.Session, holder.State, holder.State, []*session.Lock) {}
+func (endListener) LockChanged(*session.Lock, session.LockChange)                              {}
+func (l endListener) SessionEnded(*session.Session) {
+	if l != nil {
+		<-l
+	}
+}
+
+func mustDefaultSession(t *testing.T, set *session.Set) *session.Session {
+	t.Helper()
+	s, err := set.Default(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// slowRenewals delays the response to each KeepAlive.
+type slowRenewals struct {
+	cell.Cell
+	delay time.Duration
+}
+
+func (c slowRenewals) Renew(ctx context.Context, k *wire.KeepAlive) ([]byte, error) {
+	defer time.Sleep(c.delay)
+	return c.Cell.Renew(ctx, k)
+}
+
+// The holder counts a renewed lease from when it sent the KeepAlive, however late the response arrives.
+func TestLeaseCountsFromSending(t *testing.T) {
+	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
+		const delay = 2 * time.Second
+		set := newSessionSet(n, slowRenewals{n.cell, delay}, endListener(nil))
+		s := mustDefaultSession(t, set)
+		l, _, err := s.Acquire(t.Context(), session.LockRequest{Path: "/l", Mode: Exclusive})
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(5 * time.Second)
+		n.cell.TryGo(set.RunKeeper) // It sends a KeepAlive at once.
+		time.Sleep(delay + time.Millisecond)
+		if got, want := l.Remaining(), s.Lease()-delay-time.Millisecond; got != want {
+			t.Errorf("the lock has %v left, want %v", got, want)
+		}
+	})
+}
+
+// A lock that is granted while its session is in jeopardy reaches the caller only after the lease is renewed.
+func TestGrantWaitsForSession(t *testing.T) {
+	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
+		set := newSessionSet(n, n.cell, endListener(nil))
+		s, request := mustDefaultSession(t, set), session.LockRequest{Path: "/l", Mode: Exclusive}
+		time.Sleep(s.Lease()) // The Raft leader's count has not ended yet, so the cell still grants locks.
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		if _, _, err := s.Acquire(ctx, request); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("Lock in jeopardy returned %v, want a timeout", err)
+		}
+		time.AfterFunc(100*time.Millisecond, func() { n.cell.TryGo(set.RunKeeper) })
+		l, _, err := s.Acquire(t.Context(), request)
+		if err != nil || s.State() != holder.Active || l.Context().Err() != nil {
+			t.Errorf("after the renewal, Lock returned %v in state %v", err, s.State())
+		}
+	})
+}
+
+// A Client discards a session that an earlier epoch opened, because another client may get its ID in the new epoch.
+func TestSessionOfLastEpochIsNotKept(t *testing.T) {
+	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
+		s, err := n.NewSession(t.Context(), SessionOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		n.sessions.BeginEpoch(s.core.Epoch())
+		if _, err := n.NewSession(t.Context(), SessionOptions{}); err != nil {
+			t.Errorf("a session of the current epoch: %v", err)
+		}
+		n.sessions.BeginEpoch(s.core.Epoch() + 1)
+		if _, err := n.NewSession(t.Context(), SessionOptions{}); !errors.Is(err, ErrSessionExpired) {
+			t.Errorf("a session of the previous epoch: %v, want %v", err, ErrSessionExpired)
+		}
+	})
+}
+
+// A Client asks the cell to close a lost session only after the listener has dropped that session's cache.
+func TestLostSessionEndsHereFirst(t *testing.T) {
+	inOne(t, func(t *testing.T, n *Node, clock *hook.JumpClock) {
+		cacheDropped, closed := make(endListener), make(chan SessionID, 1)
+		set := newSessionSet(n, partingCell{n.cell, func(id SessionID) { closed <- id }}, cacheDropped)
+		lost := mustDefaultSession(t, set)
+		clock.Jump(n.terms.lease + n.terms.grace)
+		go lost.State() // It notices the expiry, and blocks in the listener.
+		<-lost.Done()
+		opened := make(chan *session.Session)
+		go func() {
+			s, _ := set.Default(t.Context())
+			opened <- s
+		}()
+		synctest.Wait()
+		if len(closed) > 0 {
+			t.Error("the cell was asked to close a session whose cache is still in use")
+		}
+		close(cacheDropped)
+		if next := <-opened; next == nil || next == lost || len(closed) != 1 {
+			t.Errorf("the next session is %p, the lost one %p, and %d were closed", next, lost, len(closed))
+		}
+	})
+}
