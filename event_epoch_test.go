@@ -1,0 +1,75 @@
+package chubby_test
+
+import (
+	"context"
+	"iter"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+)
+
+// replaceableCell is a cell of three replicas without disks.
+type replaceableCell struct {
+	*chubbytest.Cell
+	t   *testing.T
+	ctx context.Context
+}
+
+func withReplaceableCell(t *testing.T, f func(t *testing.T, cell replaceableCell)) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		defer cancel()
+		cell := replaceableCell{chubbytest.NewCell(t, 3, func(o *chubby.Options) { o.Expect = 3 }), t, ctx}
+		cell.waitReady()
+		f(t, cell)
+	})
+}
+
+func (c replaceableCell) waitReady() {
+	for _, node := range c.Nodes() {
+		if err := node.WaitReady(c.ctx); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+}
+
+// replace restarts all replicas empty, so that revisions begin again. Remote clients cannot reach
+// the new cell until Heal.
+func (c replaceableCell) replace() {
+	for i := range 3 {
+		c.CutClients(i)
+		c.Crash(i)
+	}
+	for i := range 3 {
+		c.Restart(i)
+	}
+	c.waitReady()
+}
+
+func (c replaceableCell) set(path, value string) {
+	if _, err := c.Node(0).Set(c.ctx, path, []byte(value)); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// A remote client that observes a file gets the contents in a new cell, although both cells have
+// written the file at the same revision.
+func TestObserveYieldsFileOfNewCell(t *testing.T) {
+	withReplaceableCell(t, func(t *testing.T, cell replaceableCell) {
+		cell.set("/config", "old")
+		next, stop := iter.Pull2(cell.Dial().Observe(cell.ctx, "/config"))
+		defer stop()
+		if e, err, _ := next(); err != nil || string(e.Data) != "old" {
+			t.Fatalf("got %q, %v; want old", e.Data, err)
+		}
+		cell.replace()
+		cell.set("/config", "new")
+		cell.Heal()
+		if e, err, _ := next(); err != nil || string(e.Data) != "new" {
+			t.Fatalf("got %q, %v; want new", e.Data, err)
+		}
+	})
+}
