@@ -123,7 +123,7 @@ func (c *Client) queryChildrenPage(ctx context.Context, q wire.Query) (wire.Answ
 	if err != nil {
 		return wire.Answer{}, err
 	}
-	c.saw(a.Revision)
+	c.noteRevision(a.Revision)
 	return a, rule.AnswerError(c.principal, &a)
 }
 

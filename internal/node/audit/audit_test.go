@@ -94,7 +94,7 @@ func TestMarks(t *testing.T) {
 		t.Error(err, marks.AgreedIndex())
 	}
 	// What another state had does not count against a snapshot's.
-	marks.Jumped(m.State())
+	marks.SnapshotInstalled(m.State())
 	if got := marks.Newest(); !slices.Equal(got, list[maxMarks-1:]) {
 		t.Error(got)
 	}

@@ -64,7 +64,7 @@ func TestNobodyHearsOfOthersSessions(t *testing.T) {
 	}
 	open(5, "alice")
 	open(6, "bob")
-	g.Happened(publish())
+	g.EventsApplied(publish())
 	if !told(alice, 5) || told(alice, 6) || told(bob, 5) || !told(bob, 6) {
 		t.Errorf("alice is told of %v, bob of %v, want 5 is alice's and 6 bob's", alice.trackedSessions, bob.trackedSessions)
 	}
@@ -75,7 +75,7 @@ func TestNobodyHearsOfOthersSessions(t *testing.T) {
 	open(7, "alice")
 	publish() // in a snapshot, without its events
 	alice.trackedSessions, bob.trackedSessions = map[uint64]bool{}, map[uint64]bool{7: true}
-	g.Jumped()
+	g.SnapshotInstalled()
 	if told(bob, 7) {
 		t.Error("bob is told of alice's session, which came in a snapshot")
 	}

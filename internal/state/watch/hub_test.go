@@ -168,7 +168,7 @@ func hubModel(t *testing.T, rng *rand.Rand) {
 			}
 		case n == 19 && rng.IntN(4) == 0:
 			revision += uint64(rng.IntN(10))
-			h.Jumped(revision)
+			h.SnapshotInstalled(revision)
 			all, base = nil, revision
 			for _, w := range watches {
 				// One that has all up to the snapshot's revision missed nothing.
@@ -289,7 +289,7 @@ func TestWatchHubJumpAfterRegistration(t *testing.T) {
 		return w
 	}
 	early, late := register(1), register(20)
-	h.Jumped(20)
+	h.SnapshotInstalled(20)
 	h.Publish(21, []state.Event{{Kind: state.Modified, Path: "/a", Revision: 21}})
 	if _, _, _, err := early.Poll(); !errors.Is(err, fault.ErrLagged) {
 		t.Errorf("one that missed what led to the snapshot: %v", err)
