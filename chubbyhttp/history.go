@@ -85,7 +85,7 @@ func newHistoryView(r *probeRound, o *chubby.Overview) (v historyView) {
 	for _, e := range events {
 		x := eventRow{"ok", "pass", e.Time.UTC().Format("15:04"), health.Past(e)}
 		switch {
-		case e.Kind == chubby.PastLeader:
+		case e.Kind == chubby.PastElected:
 			x.Icon = "lead"
 		case e.Kind == chubby.PastNoLeader, e.Kind == chubby.PastSilent && e.Open:
 			x.Level, x.Icon = "bad", "bad"
