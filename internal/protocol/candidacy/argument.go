@@ -12,14 +12,21 @@ package candidacy
 //  4. A card is new for the first 5 s of each campaign. Otherwise a replica that crashes after each
 //     start would be first while it is dead, and a leader that steps down would follow itself. So
 //     rule 3 bounds the moves only of updates that take at least 5 s for a replica.
+//     A card also stays new until the leader has confirmed it, by a write to the leader's own card.
+//     A crashed leader holds the lock until its lease expires, which can take longer than 5 s. It
+//     confirms nothing, so its restarted process stays behind the candidates that were waiting.
+//     A leader without a card, or of a release without confirmations, is not waited for.
 //  5. A candidate that was passed over or preempted three times within an hour insists: it stays in
 //     the queue, and as leader it ignores Preempt. Otherwise a preferred replica that crashes
 //     whenever it leads would starve all others. The healthy candidate counts, because a crash
 //     erases the memory of the sick one. It counts only leaders whose cards are younger than its
 //     own, so that one bad update does not spoil the next. Switchovers do not count.
 //     A pass is forgiven when its leader says that its program has stopped it, as in an update.
-//     Otherwise three healthy updates would put a canary in charge. A sick program may stop in that
-//     way too, so twelve passes within an hour count even if they were forgiven.
+//     Otherwise three healthy updates would put a canary in charge. A pass is also forgiven when its
+//     leader steps down on request, and only the preempted leader counts a preemption. Otherwise one
+//     crash of the preferred replica would be two passes for every other standby: one by the
+//     stand-in, and one by the preferred replica when it returns. A failing program may leave in
+//     these ways too, so twelve passes within an hour count even if they were forgiven.
 //  6. Only the successor asks the leader to step down, and only from the head of the queue. A
 //     switchover merely invites it. So no leader yields to a candidate that was dead before.
 //  7. The invitation is one ephemeral file, for one generation. Of two switchovers at once, one fails.
@@ -27,8 +34,11 @@ package candidacy
 //     A switchover to the present leader installs it too.
 //  9. A leader that is asked ends the context of its function, and releases the lock when that has
 //     returned. Nothing is taken from it.
-//  10. A candidate queues anyway if it cannot read or write the cards, or if it has seen the lock free
-//     for 1 s.
+//  10. A candidate queues anyway if it cannot read or write the cards, or if it has seen the lock
+//     without a holder for 1 s. That includes a lock-delay. The delay gives a crashed leader the time
+//     to restart and finish its probation, and the fair queue keeps it behind those who were waiting.
+//  11. A cell that has reached a limit still lets a candidate with a card enter the queue; see
+//     isStandby in package leadership. Otherwise rule 1 would leave such a cell with one standby.
 //
 // # Never two leaders
 //
@@ -43,9 +53,27 @@ package candidacy
 // to read. By rule 10 it queues at most 1 s later, whatever the cards say, and stays until it sees
 // the lock taken. The cards and the places of dead candidates end with their sessions.
 //
-// A healthy candidate is not starved by sick ones either. A sick leader campaigns again with a card
-// that is younger than that of the healthy candidate. So each further win of it is a pass, and after
-// at most twelve passes the healthy candidate stays in the fair queue, and then keeps the leadership (rule 5).
+// # Failing candidates do not keep a healthy candidate out
+//
+// Let H be a healthy candidate whose card is no longer new. A leader that fails campaigns again with
+// a card that is new, and younger than the card of H. It comes before H only when that card has
+// finished its probation, which takes 5 s. During that time the lock is in one of these states:
+//
+//   - The crashed leader still holds the lock. It confirms no card, so the probation does not end
+//     (rule 4). A single crashing replica therefore does not follow itself.
+//   - Nobody holds the lock, as during a lock-delay. Then H enters the fair queue (rule 10). H leaves
+//     the queue only when it sees a holder, so leaders that crash too quickly to be seen only move H
+//     forward. If H sees a holder whose card is already gone, H uses the card from its previous read.
+//   - Another candidate leads. If H sees that leader, and its card is younger, H counts a pass.
+//     H does not count preemptions, but each preemption raises the leader's priority, so only a
+//     limited number can follow each other.
+//
+// After at most twelve passes H stays in the fair queue, and then keeps the leadership (rule 5).
+//
+// Counting passes is not enough by itself, because H counts only the leaders that it sees, and a
+// leader can crash before H has read the lock. The argument still assumes that there are too few
+// failing replicas to fill 5 s with terms that are each shorter than one read by H. It also assumes
+// that twelve failures take less than an hour; slower failures leave the service working in between.
 //
 // # Reads that are left out
 //
@@ -53,4 +81,5 @@ package candidacy
 // change of one other card moves a candidate by at most one place. So the candidate with p cards
 // before it skips p-1 such changes, and reads after the next one: the earliest that can make it the
 // first. One change then causes about 1 + 1/2 + ... + 1/n reads. The lock, the invitation and the
-// candidate's own card can move it further, so their changes are never skipped.
+// candidate's own card can move it further, so their changes are never skipped. The leader's
+// confirmation can too, so a candidate skips nothing while only that keeps its card new.

@@ -1,0 +1,68 @@
+package elections_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+)
+
+// A leader crashes and restarts before its lease has expired, and a healthy standby must follow it.
+func TestRestartedLeaderDoesNotFollowItself(t *testing.T) {
+	run(t, "", 1, withDir, func(s *stage) {
+		s.supervise("crashing", 10*time.Second, 0, false, ordered(1))
+		s.on(0, healthy, ordered(0))
+		s.begin()
+		time.Sleep(20 * time.Second)
+		if r := s.measure(""); r.moves != 1 {
+			s.Errorf("%d leaders have followed, want 1", r.moves)
+		}
+		s.wantLeader("n0")
+	})
+}
+
+// A leader crashes and restarts during its lock-delay, and a healthy standby must follow it.
+func TestRestartedLeaderStaysBehindDuringLockDelay(t *testing.T) {
+	run(t, "", 1, withDir, func(s *stage) {
+		delay := chubby.LockDelay(10 * time.Second)
+		s.supervise("crashing", 10*time.Second, 0, true, ordered(1, delay))
+		s.on(0, healthy, ordered(0, delay))
+		s.begin()
+		time.Sleep(9500 * time.Millisecond)
+		if list, others, err := s.cell.Leader().Candidates(s.Context(), path); err != nil || len(list) != 2 || others != 0 {
+			s.Errorf("during the lock-delay the candidates are %v and %d others, %v; want two with a priority", list, others, err)
+		}
+		time.Sleep(5 * time.Second)
+		if r := s.measure(""); r.moves != 1 {
+			s.Errorf("%d leaders have followed, want 1", r.moves)
+		}
+		s.wantLeader("n0")
+	})
+}
+
+// The preferred replica preempts its stand-in after two crashes or five updates, although a third candidate watches.
+func TestPreferredReturnsPastUninvolvedStandby(t *testing.T) {
+	for how, times := range map[string]int{"crash": 2, "update": 5} {
+		run(t, how, 1, withDir, func(s *stage) {
+			for i := range 2 {
+				s.startNamed(fmt.Sprint("standby", i), healthy, ordered(0))
+				time.Sleep(time.Second)
+			}
+			for range times + 1 {
+				c := s.cell.DialWith(func(o *chubby.DialOptions) { o.ReleaseOnCrash = true })
+				stop := s.start(c, "preferred", healthy, ordered(1, chubby.Preempt(time.Second)))
+				time.Sleep(12 * time.Second) // its own probation, and then that of the stand-in
+				s.wantLeader("preferred")
+				if lines := s.log.with("makes no more room"); len(lines) > 1 {
+					s.Errorf("the warnings are %q, want at most that of the stand-in", lines)
+				}
+				if how == "crash" {
+					s.cell.KillClient(c)
+				}
+				stop()
+				time.Sleep(time.Second)
+			}
+		})
+	}
+}
