@@ -40,3 +40,14 @@ func (s *State) Ahead(path string, session, seq uint64) int {
 	})
 	return ahead
 }
+
+// WaitersOf returns how many calls of one session wait for the lock at path.
+func (s *State) WaitersOf(path string, session uint64) (n int) {
+	s.waiters.prefix(path+"\x00", func(_ string, o *owner) bool {
+		if o.session == session {
+			n++
+		}
+		return true
+	})
+	return n
+}
