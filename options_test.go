@@ -68,6 +68,7 @@ func TestBadOptions(t *testing.T) {
 		{"Expect without Join", chubby.Options{ID: "a", Listen: "127.0.0.1:0", Expect: 3}, chubby.ErrBadOptions, "Expect 3: Join is empty; give it the name that stands for all replicas"},
 		{"Expect with Peers", chubby.Options{ID: "a", Listen: "127.0.0.1:1", Peers: three, Join: []string{"127.0.0.1:1"}, Expect: 3}, chubby.ErrBadOptions, "Expect and Peers: choose one"},
 		{"Expect more than can vote", chubby.Options{ID: "a", Listen: "127.0.0.1:0", Join: []string{"127.0.0.1:1"}, Expect: 8}, chubby.ErrBadOptions, "if there are more, use 7"},
+		{"Zone too long", chubby.Options{ID: "a", Listen: "127.0.0.1:0", Zone: strings.Repeat("z", 256)}, chubby.ErrBadOptions, "Zone: it has 256 bytes"},
 		{"Expect fewer than nobody", chubby.Options{ID: "a", Listen: "127.0.0.1:0", Join: []string{"127.0.0.1:1"}, Expect: -1}, chubby.ErrBadOptions, "Expect -1: use the number of replicas"},
 		{"Expect without a vote", chubby.Options{ID: "a", Listen: "127.0.0.1:0", Join: []string{"127.0.0.1:1"}, Expect: 3, Nonvoter: true}, chubby.ErrBadOptions, "leave Expect out"},
 		{"Expect in the open", chubby.Options{Listen: ":0", Join: []string{"orders:1"}, Expect: 3}, chubby.ErrInsecureListen, "Listen"},

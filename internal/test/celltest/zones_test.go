@@ -1,0 +1,133 @@
+package celltest
+
+import (
+	"fmt"
+	"maps"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+)
+
+// zoneLayout has one letter per node: the name of the node's zone.
+type zoneLayout string
+
+func (z zoneLayout) zoneOf(id string) string {
+	i, _ := strconv.Atoi(strings.TrimPrefix(id, "n")) // chubbytest names its nodes n0, n1, ...
+	return string(z[i])
+}
+
+func (z zoneLayout) setZone(o *chubby.Options) { o.Zone = z.zoneOf(o.ID) }
+
+// countVotes returns the votes of each zone in the latest configuration that n has.
+func (z zoneLayout) countVotes(n *chubby.Node) map[string]int {
+	votes := make(map[string]int)
+	for _, m := range n.Status().Members {
+		if m.Voter {
+			votes[z.zoneOf(m.ID)]++
+		}
+	}
+	return votes
+}
+
+// awaitVotes waits until the zones have the given votes.
+func (z zoneLayout) awaitVotes(t *testing.T, cell *chubbytest.Cell, want map[string]int) {
+	t.Helper()
+	for end := time.Now().Add(time.Minute); ; time.Sleep(200 * time.Millisecond) {
+		got := z.countVotes(cell.Leader())
+		if maps.Equal(got, want) {
+			return
+		}
+		if time.Now().After(end) {
+			t.Fatalf("votes by zone: got %v, want %v", got, want)
+		}
+	}
+}
+
+// Replicas that start with most votes in one zone move the votes, and then keep their cell and its
+// contents when a whole zone loses power.
+func TestCellSurvivesLossOfAnyZone(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	for _, c := range []struct {
+		name  string
+		zones zoneLayout
+		votes map[string]int
+		lost  string
+	}{
+		{"four replicas", "aabc", map[string]int{"a": 1, "b": 1, "c": 1}, "abc"},
+		{"eight replicas", "aaaabbcc", map[string]int{"a": 3, "b": 2, "c": 2}, "a"},
+	} {
+		for _, lost := range c.lost {
+			t.Run(fmt.Sprintf("%s without zone %c", c.name, lost), func(t *testing.T) {
+				first := min(len(c.zones), 7)
+				inBubble(t, first, func(t *testing.T, cell *chubbytest.Cell) {
+					if _, err := cell.Leader().Set(within(t, time.Minute), "/kept", nil); err != nil {
+						t.Fatal(err)
+					}
+					for range len(c.zones) - first {
+						cell.Add()
+					}
+					c.zones.awaitVotes(t, cell, c.votes)
+					for _, n := range cell.Nodes() { // also those that get no vote
+						if err := n.WaitReady(within(t, time.Minute)); err != nil {
+							t.Fatal(err)
+						}
+					}
+					c.zones.awaitVotes(t, cell, c.votes)
+					time.Sleep(time.Second) // for the last change to be committed
+					var down []int
+					for i, zone := range c.zones {
+						if zone == lost {
+							down = append(down, i)
+						}
+					}
+					cell.Partition(down)
+					for _, i := range down {
+						cell.Crash(i)
+					}
+					if _, err := cell.Leader().Get(within(t, 10*time.Second), "/kept"); err != nil {
+						t.Errorf("read after the loss of the zone: %v", err)
+					}
+				}, expectThree, c.zones.setZone)
+			})
+		}
+	}
+}
+
+// A replica whose zone has enough votes becomes ready without one, and gets the vote of a closing
+// replica before that replica is removed.
+func TestClosingVoterPassesVoteWithinZone(t *testing.T) {
+	t.Parallel()
+	const zones zoneLayout = "abca"
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		cell.Leader()
+		time.Sleep(5 * time.Second) // for the Raft leader to learn the zones
+		added := cell.Add()
+		if err := cell.Node(added).WaitReady(within(t, time.Minute)); err != nil {
+			t.Fatal(err)
+		}
+		if hasVote(cell.Leader(), added) {
+			t.Fatal("zone a has two of four votes")
+		}
+		cell.Stop(0)
+		wantMembers(t, "when Close has returned", cell.Leader(), []string{"n1", "n2", "n3"})
+	}, expectThree, zones.setZone)
+}
+
+// A cell with disks reports the zones of its nodes, and moves no vote because of them.
+func TestZonesMoveNoVoteWithDisks(t *testing.T) {
+	t.Parallel()
+	const zones zoneLayout = "aabc"
+	inBubble(t, 4, func(t *testing.T, cell *chubbytest.Cell) {
+		cell.Leader()
+		time.Sleep(15 * time.Second)
+		wantMembers(t, "with disks", cell.Leader(), []string{"n0", "n1", "n2", "n3"})
+		if got := cell.Node(2).Status().Zone; got != "b" {
+			t.Errorf("Status.Zone: got %q, want b", got)
+		}
+	}, zones.setZone, func(o *chubby.Options) { o.AutoReplace = 10 * time.Second })
+}
