@@ -24,7 +24,7 @@ func tableOf(letters string, rules Rules) Table {
 		in := func(set string) bool { return strings.ContainsRune(set, c) }
 		m := Member{ID: raft.ServerID(fmt.Sprint(i)), Voter: c < 'a', WantsVote: in("tur"), TrialEnds: testNow}
 		if !in("QSDOd") {
-			m.Heard, m.Answers, m.KeptUp, m.TestedAt = true, true, keptUpChecks, testNow
+			m.Heard, m.Answers, m.KeptUp, m.TestedAt = true, true, keptUpRounds, testNow
 		}
 		switch {
 		case in("Uu"):
