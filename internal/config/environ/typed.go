@@ -102,3 +102,17 @@ func CheckNewDir(dir string) error {
 	}
 	return fmt.Errorf("%w. If you mean this very name, make the directory first", cause)
 }
+
+// Intended returns what a shell would have made of a value with a comment or quotes.
+func Intended(text string) string {
+	if at := commentPattern.FindStringIndex(text); at != nil {
+		text = text[:at[0]]
+	}
+	return quotesPattern.ReplaceAllString(strings.TrimSpace(text), "")
+}
+
+// HasPlaceholder reports whether text still contains ${NAME}, $(NAME), $NAME or a specifier of
+// systemd such as %H. Such a text is the same on all machines, although it was meant to differ.
+func HasPlaceholder(text string) bool {
+	return unexpandedVarPattern.MatchString(text) || bareVarPattern.MatchString(text) || specifierPattern.MatchString(text)
+}
