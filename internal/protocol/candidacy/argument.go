@@ -12,7 +12,8 @@ package candidacy
 //  4. A card is new for the first 5 s of each campaign. Otherwise a replica that crashes after each
 //     start would be first while it is dead, and a leader that steps down would follow itself. So
 //     rule 3 bounds the moves only of updates that take at least 5 s for a replica.
-//     A card also stays new until the leader has confirmed it, by a write to the leader's own card.
+//     A card that was created after the leader's grant also stays new until that leader has
+//     confirmed it, by a write to the leader's own card.
 //     A crashed leader holds the lock until its lease expires, which can take longer than 5 s. It
 //     confirms nothing, so its restarted process stays behind the candidates that were waiting.
 //     A leader without a card, or of a release without confirmations, is not waited for.
@@ -55,12 +56,13 @@ package candidacy
 //
 // # Failing candidates do not keep a healthy candidate out
 //
-// Let H be a healthy candidate whose card is no longer new. A leader that fails campaigns again with
-// a card that is new, and younger than the card of H. It comes before H only when that card has
+// Let H be a healthy candidate that has waited for 5 s. A leader that fails campaigns again with a
+// card that is new, and younger than the card of H. It comes before H only when that card has
 // finished its probation, which takes 5 s. During that time the lock is in one of these states:
 //
 //   - The crashed leader still holds the lock. It confirms no card, so the probation does not end
-//     (rule 4). A single crashing replica therefore does not follow itself.
+//     (rule 4). A single crashing replica therefore does not follow itself. If the card of H is
+//     not confirmed either, that can happen once, and then the card of H is older than the grant.
 //   - Nobody holds the lock, as during a lock-delay. Then H enters the fair queue (rule 10). H leaves
 //     the queue only when it sees a holder, so leaders that crash too quickly to be seen only move H
 //     forward. If H sees a holder whose card is already gone, H uses the card from its previous read.
