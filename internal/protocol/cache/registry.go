@@ -35,8 +35,7 @@ type Registry struct {
 	ending    map[uint64]int // sessions that commands are about to end
 	drains    []*WriteSet    // of these commands, those that wait for the session's others
 
-	flush      map[uint64]bool // caching sessions that may still have what a former leader registered
-	flushUntil time.Duration
+	flush lease.Queue[uint64] // until when each caching session may still have what a former leader registered
 
 	lastLease uint64
 	ready     []*WriteSet
@@ -86,7 +85,7 @@ func NewRegistry(term uint64, of func(session uint64) []string) *Registry {
 		term: term, of: of,
 		clients: make(map[uint64]*client), paths: btree.NewMap[string, []*registration](16),
 		busy: btree.NewMap[string, int](16), trees: make(map[string]int),
-		inflight: make(map[uint64]int), ending: make(map[uint64]int), flush: make(map[uint64]bool),
+		inflight: make(map[uint64]int), ending: make(map[uint64]int),
 	}
 }
 

@@ -1,0 +1,70 @@
+package celltest
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby/chubbytest"
+)
+
+// A writer gets through after a caching client has died, although every term is shorter than the
+// wait for that client's cache.
+func TestDeadCacheDoesNotBlockWritesInShortTerms(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		writer, dead := cell.Dial(), caching(cell)
+		mustSet(t, cell.Leader(), "/f", "old")
+		cached(t, dead, "/f")
+		cell.CrashClient(dead)
+		handOver := func() {
+			leader := cell.Leader()
+			_ = leader.TransferLeadership(context.Background(), fmt.Sprint("n", (cell.Index(leader)+1)%3))
+			time.Sleep(1200 * time.Millisecond)
+		}
+		handOver()
+		defer repeat(t, handOver)()
+		if _, err := writer.Set(within(t, 8*time.Second), "/f", []byte("new")); err != nil {
+			t.Error(err)
+		}
+	}, withoutLog)
+}
+
+// A new leader that inherits the silence of a caching client still waits for the rest of the client's
+// cache lease, so the client never reads a value that was overwritten.
+func TestInheritedSilenceLeavesNoStaleCache(t *testing.T) {
+	t.Parallel()
+	for _, silence := range []time.Duration{0, 400 * time.Millisecond, 900 * time.Millisecond, 1300 * time.Millisecond} {
+		for terms := 1; terms <= 2; terms++ {
+			inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+				for i := range 3 {
+					cell.Skew(i, 20_000) // as if the members were 1 % fast, and the client 1 % slow
+				}
+				leader, reader := cell.Leader(), caching(cell)
+				mustSet(t, leader, "/f", "old")
+				cached(t, reader, "/f")
+				wantNow(t, reader, "/other", "") // This fill renews the cache lease.
+				cutAllClients(cell)
+				defer cell.Heal()
+				for range terms {
+					time.Sleep(silence / time.Duration(terms))
+					// The leader counts silence only up to its last confirm round.
+					if _, err := leader.Stat(t.Context(), "/"); err != nil {
+						t.Fatal(err)
+					}
+					next := cell.Node((cell.Index(leader) + 1) % 3)
+					mustHandOver(t, leader, next)
+					leader = next
+				}
+				if e, err := reader.Get(within(t, time.Millisecond), "/f"); err != nil || string(e.Data) != "old" {
+					t.Fatalf("silence %v, %d terms: the cache lease is over too early for this test: %v", silence, terms, err)
+				}
+				mustSet(t, leader, "/f", "new")
+				if e, err := reader.Get(within(t, time.Millisecond), "/f"); err == nil {
+					t.Errorf("silence %v, %d terms: the client read %q after the write", silence, terms, e.Data)
+				}
+			}, withoutLog)
+		}
+	}
+}
