@@ -1,0 +1,94 @@
+package leadership
+
+import (
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+)
+
+// confirmIn runs a confirm round in which the other voters respond after d.
+func (s *testNode) confirmIn(t *testing.T, d time.Duration) {
+	t.Helper()
+	s.late.Store(int64(d))
+	restore := time.AfterFunc(leaseTick/2, func() { s.late.Store(0) })
+	defer restore.Stop()
+	if _, err := s.term.Load().ReadIndex(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(leaseTick)
+}
+
+// A leader with repeated outages gives them back to a short lease and leaves them out of its
+// silence, but counts them against a lease that is long enough to survive them.
+func TestRepeatedOutagesCountOnlyForLongLeases(t *testing.T) {
+	inCell(t, 3, func(t *testing.T, _ *bench, n *testNode) {
+		const outage, outages = 500 * time.Millisecond, 6
+		term := n.term.Load()
+		for range 4 { // The leader gets used to slow rounds.
+			n.confirmIn(t, outage)
+		}
+		short, long := n.session(1500*time.Millisecond, false), n.session(sessionLease, false)
+		began := time.Now()
+		for range outages {
+			n.confirmIn(t, 0)
+			n.confirmIn(t, outage)
+		}
+		n.confirmIn(t, 0)
+		passed := time.Since(began)
+		if !n.lives(short) {
+			t.Fatal("the outages have used up the short lease")
+		}
+		tally, err := term.leases.closeAndTally(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		silence := make(map[uint64]time.Duration)
+		for _, v := range tally.Sessions {
+			silence[v.Session] = v.For
+		}
+		if silence[short] > passed-outages*outage || silence[long] < passed-2*outage {
+			t.Errorf("after %v, the short lease was silent for %v and the long one for %v", passed, silence[short], silence[long])
+		}
+		if time.Sleep(2 * time.Second); n.lives(short) {
+			t.Error("the short lease has not ended after the outages")
+		}
+	})
+}
+
+// A leader whose rounds are all slow still ends a silent session with a short lease.
+func TestSteadilySlowRoundsCountForShortLeases(t *testing.T) {
+	inCell(t, 3, func(t *testing.T, _ *bench, n *testNode) {
+		id := n.session(time.Second, false)
+		n.late.Store(int64(400 * time.Millisecond))
+		defer n.late.Store(0)
+		for began := time.Now(); n.lives(id); {
+			if _, err := n.term.Load().ReadIndex(t.Context()); err != nil || time.Since(began) > 4*time.Second {
+				t.Fatalf("the session lives after %v: %v", time.Since(began), err)
+			}
+		}
+	})
+}
+
+// An idle leader notices an outage that ends just after a lease would, and leaves the holder time to
+// renew afterwards.
+func TestOutageAtEndOfLeaseLeavesTimeToRenew(t *testing.T) {
+	for phase := time.Duration(0); phase < auditInterval; phase += auditInterval / 4 {
+		inCell(t, 3, func(t *testing.T, _ *bench, n *testNode) {
+			time.Sleep(phase) // The rounds of the audit must not be needed.
+			id := n.session(time.Second, false)
+			time.Sleep(time.Second / 3)
+			end := time.Now().Add(leaseWithMargin(time.Second) - time.Second/3 + 2*leaseTick)
+			for time.Now().Before(end) { // Each question is answered when the outage ends.
+				n.late.Store(int64(time.Until(end)))
+				time.Sleep(5 * time.Millisecond)
+			}
+			n.late.Store(0)
+			time.Sleep(minPause)
+			answer, err := n.term.Load().KeepAlive(t.Context(), &wire.KeepAlive{Sessions: []uint64{id}})
+			if err != nil || answer[0] != wire.RenewAlive {
+				t.Errorf("phase %v: the KeepAlive got %v, %v", phase, answer, err)
+			}
+		})
+	}
+}
