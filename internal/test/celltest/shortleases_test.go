@@ -1,0 +1,140 @@
+package celltest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+)
+
+// clientUplink connects remote clients to the cell. A failure closes their connections.
+type clientUplink struct {
+	chubby.Network
+	dropsDials bool // a dial during the failure hangs until it is given up; otherwise it fails at once
+
+	mu     sync.Mutex
+	failed bool
+	conns  []net.Conn
+}
+
+func (u *clientUplink) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	u.mu.Lock()
+	failed := u.failed
+	u.mu.Unlock()
+	if failed {
+		if u.dropsDials {
+			<-ctx.Done()
+		}
+		return nil, errors.New("the uplink has failed")
+	}
+	conn, err := u.Network.Dial(ctx, addr)
+	if err == nil {
+		u.mu.Lock()
+		defer u.mu.Unlock()
+		u.conns = append(u.conns, conn)
+	}
+	return conn, err
+}
+
+func (u *clientUplink) setFailed(failed bool) {
+	u.mu.Lock()
+	conns := u.conns
+	u.failed, u.conns = failed, nil
+	u.mu.Unlock()
+	for _, conn := range conns {
+		_ = conn.Close()
+	}
+}
+
+// lockWithShortLeases lets n remote clients take a lock each. Their KeepAlives are spread over time.
+// uplink may be nil.
+func lockWithShortLeases(t *testing.T, cell *chubbytest.Cell, n int, lease time.Duration, uplink *clientUplink) (locks []*chubby.Lock) {
+	t.Helper()
+	for i := range n {
+		client := cell.DialWith(func(o *chubby.DialOptions) {
+			o.SessionLease = lease
+			if uplink != nil {
+				if i == 0 {
+					uplink.Network = o.Network
+				}
+				o.Network = uplink
+			}
+		})
+		locks = append(locks, mustLock(t, client, fmt.Sprint("/job", i)))
+		time.Sleep(lease / 3 / time.Duration(n))
+	}
+	return locks
+}
+
+func wantLocksKept(t *testing.T, locks []*chubby.Lock) {
+	t.Helper()
+	for i, lock := range locks {
+		if lock.Context().Err() != nil {
+			t.Errorf("holder %d of %d has lost its lock", i, len(locks))
+		}
+	}
+}
+
+// After an outage of the whole network, remote holders with a lease of 2 s reconnect in time to keep
+// their locks, although one member is still useless.
+func TestShortLeaseHolderReconnectsInTime(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name       string
+		dropsDials bool
+		disable    func(cell *chubbytest.Cell, member int)
+	}{
+		{"member unreachable", false, (*chubbytest.Cell).CutClients},
+		{"member frozen", false, (*chubbytest.Cell).Pause},
+		{"member without leader", false, func(*chubbytest.Cell, int) {}},
+		{"dials dropped", true, (*chubbytest.Cell).CutClients},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+				uplink := &clientUplink{dropsDials: tc.dropsDials}
+				locks := lockWithShortLeases(t, cell, 6, 2*time.Second, uplink)
+				member := (cell.Index(cell.Leader()) + 1) % 3
+				cell.Partition([]int{0}, []int{1}, []int{2})
+				uplink.setFailed(true)
+				time.Sleep(4500 * time.Millisecond)
+				cell.Partition([]int{member})
+				tc.disable(cell, member)
+				uplink.setFailed(false)
+				time.Sleep(6 * time.Second)
+				wantLocksKept(t, locks)
+				cell.Heal()
+				cell.Resume(member)
+			}, withoutLog)
+		})
+	}
+}
+
+// Holders with a lease of 1 s keep their locks through a series of outages in which the leader stays
+// in office.
+func TestShortLeasesSurviveRepeatedOutages(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		locks := lockWithShortLeases(t, cell, 4, time.Second, nil)
+		for range 6 {
+			// After a slow answer the leader waits longer for its quorum.
+			follower := (cell.Index(cell.Leader()) + 1) % 3
+			cell.Stall(follower)
+			time.Sleep(600 * time.Millisecond)
+			cell.Resume(follower)
+			time.Sleep(600 * time.Millisecond)
+			cell.Partition([]int{0}, []int{1}, []int{2})
+			cutAllClients(cell)
+			time.Sleep(1300 * time.Millisecond)
+			cell.Heal()
+			time.Sleep(600 * time.Millisecond)
+		}
+		time.Sleep(2 * time.Second)
+		wantLocksKept(t, locks)
+	}, withoutLog)
+}
