@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -67,6 +68,9 @@ type cursorTable struct {
 
 // openCursor returns the first part of s, and keeps a cursor under number if more parts follow. The
 // number is in use from the start, so that the client can end a source that is still being opened.
+//
+// Calls run concurrently, so the client's end call can also overtake this one and find nothing to
+// close. The client cancels this call before it sends that one, so a cancelled call keeps no cursor.
 func (r *cursorTable) openCursor(ctx context.Context, kind *cursorKind, number uint64, s partSource) ([]byte, error) {
 	c := &cursor{kind: kind, source: s, busy: true}
 	r.mu.Lock()
@@ -80,6 +84,9 @@ func (r *cursorTable) openCursor(ctx context.Context, kind *cursorKind, number u
 	r.open[number] = c
 	r.mu.Unlock()
 	part, more, err := s.firstPart(ctx)
+	if err == nil && more && errors.Is(ctx.Err(), context.Canceled) {
+		err = ctx.Err()
+	}
 	more = more && err == nil
 	if more && !r.reserveSlot(number, c) {
 		more = false
