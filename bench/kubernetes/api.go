@@ -152,6 +152,7 @@ func (a *api) apply(ctx context.Context, manifest string) (controller string, er
 
 // metadata is the metadata of an object of Kubernetes.
 type metadata struct {
+	Labels                     map[string]string
 	Name                       string
 	UID                        string
 	Annotations                map[string]string

@@ -279,6 +279,8 @@ func (p *pod) prepareSandbox(ctx context.Context, n int) (err error) {
 			switch field := v.ValueFrom.FieldRef.FieldPath; field {
 			case "metadata.name":
 				value = o.Metadata.Name
+			case "metadata.labels['topology.kubernetes.io/zone']":
+				value = o.Metadata.Labels["topology.kubernetes.io/zone"]
 			case "status.podIP":
 				value = p.sandbox.addr
 			default:
