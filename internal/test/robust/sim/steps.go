@@ -40,6 +40,8 @@ var steps = []step{
 		take:     (*fleet).killLeaderUnderLoad,
 		noFaults: true,
 	},
+	{name: "crash loop", fits: mayCrashInPlace, take: (*fleet).crashWithoutLockDelay, noFaults: true},
+	{name: "crash loop with lock-delay", fits: mayCrashInPlace, take: (*fleet).crashWithLockDelay, noFaults: true},
 	{name: "switchovers", fits: hasOrder, take: (*fleet).switchServiceLeader, noFaults: true},
 	{name: "sick candidates", fits: hasOrder, take: (*fleet).sickenAllButOne, noFaults: true},
 	{name: "witness added or dropped", fits: hasTwoVoters, take: (*fleet).toggleWitness},
