@@ -59,6 +59,9 @@ func retryAfter(err error) time.Duration { return min(register.RetryAfter(err), 
 // requestTimeMin is how long a request to a fast store may take before it counts as lost.
 const requestTimeMin = time.Second
 
+// requestTimeMax is how long a request to a slow store may take before it counts as lost.
+const requestTimeMax = 10 * time.Second
+
 // adaptiveTimeout is the timeout of one kind of request. It follows the store's speed, so that a
 // lost request costs little time and a slow store still gets to answer. The zero value means
 // requestTimeMin.
@@ -72,9 +75,9 @@ func (p *adaptiveTimeout) runRequest(ctx context.Context, request func(context.C
 	err := request(bounded)
 	switch took := time.Since(began); {
 	case err == nil:
-		*p = adaptiveTimeout(min(4*took, attemptTimeout))
+		*p = adaptiveTimeout(min(4*took, requestTimeMax))
 	case took >= allowed && ctx.Err() == nil:
-		*p = adaptiveTimeout(min(2*allowed, attemptTimeout))
+		*p = adaptiveTimeout(min(2*allowed, requestTimeMax))
 		err = fmt.Errorf("the store has not answered within %v: %w", allowed, err)
 	}
 	return err
