@@ -2,6 +2,7 @@ package chubby_test
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"testing"
 	"testing/synctest"
@@ -70,6 +71,74 @@ func TestObserveYieldsFileOfNewCell(t *testing.T) {
 		cell.Heal()
 		if e, err, _ := next(); err != nil || string(e.Data) != "new" {
 			t.Fatalf("got %q, %v; want new", e.Data, err)
+		}
+	})
+}
+
+// A remote client's FastGet that waits while the cell is replaced gets an answer from the new cell,
+// although that cell has not reached the revision that the client has seen.
+func TestFastGetDoesNotWaitForRevisionOfOldCell(t *testing.T) {
+	withReplaceableCell(t, func(t *testing.T, cell replaceableCell) {
+		for range 20 {
+			cell.set("/config", "old")
+		}
+		remote := cell.Dial()
+		if _, err := remote.Get(cell.ctx, "/config"); err != nil {
+			t.Fatal(err)
+		}
+		cell.replace()
+		cell.set("/config", "new")
+		time.AfterFunc(time.Second, cell.Heal)
+		if e, err := remote.FastGet(cell.ctx, "/config"); err != nil || string(e.Data) != "new" {
+			t.Fatalf("got %q, %v; want new", e.Data, err)
+		}
+	})
+}
+
+// A slow loop over a watch does not get the old cell's events after its client has moved to a new
+// cell, because the client's reads would then wait for their revisions.
+func TestSlowWatchDropsEventsOfOldCell(t *testing.T) {
+	withReplaceableCell(t, func(t *testing.T, cell replaceableCell) {
+		remote := cell.Dial()
+		next, stop := iter.Pull2(remote.Watch(cell.ctx, "/config", chubby.WatchOptions{}))
+		defer stop()
+		for range 20 {
+			cell.set("/config", "old")
+		}
+		time.Sleep(time.Second)
+		if _, err, _ := next(); err != nil { // receives all events, and yields the first
+			t.Fatal(err)
+		}
+		cell.replace()
+		cell.set("/config", "new")
+		cell.Heal()
+		if _, err := remote.Get(cell.ctx, "/config"); err != nil {
+			t.Fatal(err)
+		}
+		if e, err, _ := next(); !errors.Is(err, chubby.ErrLagged) {
+			t.Errorf("got %v, %v; want ErrLagged", e, err)
+		}
+	})
+}
+
+// A read through a handle that waits while the cell is replaced fails, although the new cell has a
+// file with the same path and instance.
+func TestHandleDoesNotReadFileOfNewCell(t *testing.T) {
+	withReplaceableCell(t, func(t *testing.T, cell replaceableCell) {
+		cell.set("/config", "old")
+		session, err := cell.Dial().Session(cell.ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		h, err := session.OpenHandle(cell.ctx, "/config", chubby.HandleOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		cell.replace()
+		cell.set("/config", "new")
+		time.AfterFunc(time.Second, cell.Heal)
+		if e, err := h.GetContentsAndStat(cell.ctx); !errors.Is(err, chubby.ErrSessionExpired) {
+			t.Errorf("got %q, %v; want ErrSessionExpired", e.Data, err)
 		}
 	})
 }

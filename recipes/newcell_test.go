@@ -1,6 +1,8 @@
 package recipes_test
 
 import (
+	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -60,5 +62,72 @@ func TestGroupWatchYieldsMemberOfNewCell(t *testing.T) {
 		if got := brief(members); got != "a=new" {
 			t.Errorf("got %q, want a=new", got)
 		}
+	})
+}
+
+// A remote member's Update that waits while the cell is replaced leaves alone the member that has
+// joined the new cell with the same ID at the same revision.
+func TestUpdateDoesNotChangeMemberOfNewCell(t *testing.T) {
+	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {
+		remote, err := recipes.NewGroup(cell.Dial(), "/svc/web")
+		must(t, err)
+		m := join(t, remote, "a", "old")
+		replaceCell(t, cell)
+		successor := group(t, cell.Node(0))
+		join(t, successor, "a", "successor")
+		time.AfterFunc(time.Second, cell.Heal)
+		wantErr(t, m.Update(within(t, time.Minute), []byte("stale")), chubby.ErrSessionExpired)
+		wantMembers(t, successor, "a=successor")
+	})
+}
+
+// A job that fails after the cell was replaced does not erase the record of a run in the new cell.
+func TestFailedRunKeepsRecordOfNewCell(t *testing.T) {
+	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {
+		ctx, remote := within(t, 2*time.Minute), cell.Dial()
+		run := func(c *chubby.Client, job func(context.Context) error) (bool, error) {
+			locker, err := recipes.NewLocker[*chubby.Lock](c, "/jobs", time.Hour)
+			must(t, err)
+			return locker.Run(ctx, "report", job)
+		}
+		succeed, errJob := func(context.Context) error { return nil }, errors.New("the job failed")
+		_, err := run(remote, func(context.Context) error {
+			replaceCell(t, cell)
+			_, err := run(cell.Node(0).Client, succeed)
+			must(t, err)
+			cell.Heal()
+			_, err = remote.Stat(ctx, "/")
+			must(t, err)
+			return errJob
+		})
+		wantErr(t, err, errJob)
+		if ran, err := run(cell.Node(0).Client, succeed); ran || err != nil {
+			t.Errorf("a second run in the new cell: got %v, %v; want false, nil", ran, err)
+		}
+	})
+}
+
+// A party that waits in Leave while the cell is replaced does not take the new cell's round for its own.
+func TestLeaveDoesNotReportRoundOfNewCell(t *testing.T) {
+	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {
+		enterTwo := func(c *chubby.Client) (p, q *recipes.Party) {
+			b, err := recipes.NewDoubleBarrier(c, "/svc/stage", 2)
+			must(t, err)
+			first := enter(t, b)
+			time.Sleep(time.Second) // both cells get the same writes in the same order
+			second := enter(t, b)
+			return first.wait(t), second.wait(t)
+		}
+		waiting, _ := enterTwo(cell.Dial())
+		left := running(t, waiting.Leave)
+		time.Sleep(time.Second)
+
+		replaceCell(t, cell)
+		p, q := enterTwo(cell.Node(0).Client)
+		other := running(t, p.Leave)
+		must(t, q.Leave(within(t, time.Minute)))
+		must(t, <-other)
+		cell.Heal()
+		wantErr(t, <-left, chubby.ErrUncertain)
 	})
 }

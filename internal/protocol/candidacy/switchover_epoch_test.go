@@ -1,0 +1,15 @@
+package candidacy
+
+import (
+	"testing"
+	"time"
+)
+
+// A switchover ends when its successor leads in a new cell, although the generation there is the same.
+func TestSwitchoverSeesLeaderOfNewCell(t *testing.T) {
+	w := switchover{from: Lock{Leader: 1, Name: "a", Generation: 7}, invited: true}
+	next, err := w.judge(&Election{Lock: Lock{Leader: 2, Name: "b", Generation: 7}}, time.Time{})
+	if next != finish || err != nil {
+		t.Errorf("got step %d, %v; want finish, nil", next, err)
+	}
+}
