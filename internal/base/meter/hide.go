@@ -14,6 +14,11 @@ func HidePath(path string) string {
 	if strings.HasPrefix(path, hiddenPrefix) {
 		return path
 	}
+	return hiddenPrefix + HashPath(path)
+}
+
+// HashPath returns a short hash of path, which is the same in all processes and releases.
+func HashPath(path string) string {
 	sum := sha256.Sum256([]byte(path))
-	return fmt.Sprintf("%s%x", hiddenPrefix, sum[:6])
+	return fmt.Sprintf("%x", sum[:6])
 }

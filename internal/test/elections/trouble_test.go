@@ -13,6 +13,9 @@ import (
 	"github.com/chubbygo/chubby/chubbyhttp"
 )
 
+// labels are the labels of the election's metrics. The hash must be the same in every release.
+const labels = `{cell="test",path="/orders/leader",path_hash="56361fd163b5"} `
+
 // fetch returns what h answers to a GET.
 func fetch(h http.Handler, target, accept string) string {
 	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, target, nil)
@@ -60,7 +63,7 @@ func TestPageNamesFlappingElection(t *testing.T) {
 			s.wantText(fetch(chubbyhttp.Pages{HideNames: true}.Handler("", node), "/", accept), "HEALTHY", "!"+path)
 		}
 		s.wantText(fetch(chubbyhttp.Pages{HideNames: true}.Handler("", node), "/metrics", ""), `path="hidden-`, "!"+path)
-		s.wantText(fetch(pages, "/metrics", ""), `chubby_election_wins_total{cell="test",path="/orders/leader"} 13`)
+		s.wantText(fetch(pages, "/metrics", ""), "chubby_election_wins_total"+labels+"13")
 
 		s.must(errOf(node.SetACL(s.Context(), "/", chubby.ACLNames{Read: "ops", Write: "ops", ChangeACL: "ops"})))
 		s.must(errOf(node.Set(s.Context(), "/acl/ops", []byte("n0"))))
@@ -89,7 +92,7 @@ func TestPageNamesElectionWithoutLeader(t *testing.T) {
 
 func TestMetricsOfDialledCandidates(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
-		const leading, wins = `chubby_election_leading{cell="test",path="/orders/leader"} `, `chubby_election_wins_total{cell="test",path="/orders/leader"} `
+		const leading, wins = "chubby_election_leading" + labels, "chubby_election_wins_total" + labels
 		a, b := s.cell.Dial(), s.cell.Dial()
 		stop := s.start(a, "a", healthy, ordered(0))
 		time.Sleep(time.Second)
@@ -107,7 +110,7 @@ func TestMetricsOfDialledCandidates(t *testing.T) {
 		for i := range 150 {
 			s.must(errOf(a.Campaign(context.Background(), fmt.Sprint("/shards/", i), nil)))
 		}
-		time.Sleep(time.Second)
+		time.Sleep(time.Minute) // elections after the first 100 are reported only when they last
 		if n := len(a.Metrics()); n != 200 {
 			s.Errorf("%d metrics, want 100 of each name", n)
 		}

@@ -1,0 +1,161 @@
+package elections_test
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbyhttp"
+)
+
+// startStuck runs a leader whose function ignores its context until release is called.
+func (s *stage) startStuck(c runner, opts options) (cancel, release func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	released := make(chan struct{})
+	release = sync.OnceFunc(func() { close(released) })
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		_ = c.RunLeader(ctx, path, nil, func(ctx context.Context, _ *chubby.Leadership) error {
+			<-released
+			<-ctx.Done()
+			return nil
+		}, opts...)
+	})
+	s.stoppers = append(s.stoppers, cancel, release, wg.Wait)
+	time.Sleep(time.Second)
+	return cancel, release
+}
+
+func (s *stage) wantCode(h http.Handler, target string, want int) {
+	s.Helper()
+	w := httptest.NewRecorder()
+	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, target, nil))
+	if w.Code != want {
+		s.Errorf("%s responds %d %q, want %d", target, w.Code, w.Body, want)
+	}
+}
+
+// leadingCandidate returns the leader as Candidates lists it.
+func (s *stage) leadingCandidate() chubby.Candidate {
+	s.Helper()
+	list, _, err := s.cell.Node(0).Candidates(s.Context(), path)
+	if err != nil || len(list) == 0 || !list[0].Leads {
+		s.Fatalf("the candidates are %+v (%v), want a leader", list, err)
+	}
+	return list[0]
+}
+
+// A preempted leader that does not return shows in the status, the metrics, the list of candidates
+// and its own liveness probe, until it returns.
+func TestStuckLeaderIsReportedUntilItReturns(t *testing.T) {
+	run(t, "", 2, withDir, func(s *stage) {
+		own, other := chubbyhttp.Handler("", s.cell.Node(0)), chubbyhttp.Handler("", s.cell.Node(1))
+		_, release := s.startStuck(s.cell.Node(0).Client, ordered(0))
+		s.on(1, healthy, ordered(1, chubby.Preempt(time.Second)))
+		time.Sleep(20 * time.Second)
+		if c := s.leadingCandidate(); !c.SteppingDown || c.Stuck {
+			s.Errorf("after 20 s the leader is %+v, want it to be stepping down and not stuck", c)
+		}
+		s.wantText(fetch(other, "/", ""), "HEALTHY")
+		s.wantCode(own, "/livez?stuck=1m", http.StatusOK)
+
+		time.Sleep(50 * time.Second)
+		if c := s.leadingCandidate(); !c.Stuck {
+			s.Errorf("after 70 s the leader is %+v, want it to be stuck", c)
+		}
+		s.wantText(fetch(other, "/", ""), "DEGRADED", "n0 is stuck as the leader of "+path, "restart the process of n0")
+		s.wantText(fetch(other, "/", "text/html"), "DEGRADED", "chubby evict "+path, "its function has not returned")
+		s.wantText(fetch(own, "/metrics", ""), "chubby_election_stopping_seconds"+labels)
+		s.wantText(fetch(own, "/status.json", ""), `"stopping_leaders"`, `"stuck": true`)
+		s.wantCode(own, "/livez?stuck=1m", http.StatusServiceUnavailable)
+		s.wantCode(own, "/livez?stuck=2m", http.StatusOK)
+		s.wantCode(own, "/livez", http.StatusOK)
+		s.wantCode(other, "/livez?stuck=1m", http.StatusOK)
+
+		release()
+		time.Sleep(2 * time.Second)
+		s.wantLeader("n1")
+		s.wantText(fetch(own, "/", ""), "HEALTHY", "!stuck")
+		s.wantText(fetch(own, "/metrics", ""), "!stopping_seconds")
+		s.wantCode(own, "/livez?stuck=1m", http.StatusOK)
+	})
+}
+
+// The status reports a stuck leader in a remote client, even if no successor is waiting.
+func TestStuckRemoteLeaderIsReported(t *testing.T) {
+	run(t, "", 1, withDir, func(s *stage) {
+		client := s.cell.Dial()
+		cancel, _ := s.startStuck(client, ordered(0))
+		cancel()
+		time.Sleep(40 * time.Second)
+		s.wantText(fetch(chubbyhttp.Handler("", s.cell.Node(0)), "/", ""), "DEGRADED", "stuck as the leader of "+path, "over 30s")
+		s.wantText(fetch(chubbyhttp.Metrics(client), "/", ""), "chubby_election_stopping_seconds"+labels+"40")
+	})
+}
+
+// After an eviction the status still reports the function that keeps running, and no longer suggests
+// evict, which would hit the new leader.
+func TestEvictedLeaderThatKeepsRunningIsReported(t *testing.T) {
+	run(t, "", 2, withDir, func(s *stage) {
+		s.startStuck(s.cell.Node(0).Client, nil)
+		s.on(1, healthy, nil)
+		leader, err := s.cell.Node(1).Leader(s.Context(), path)
+		s.must(err)
+		s.must(s.cell.Node(1).EndSession(s.Context(), leader.Session))
+		time.Sleep(40 * time.Second)
+		s.wantLeader("n1")
+		page := fetch(chubbyhttp.Handler("", s.cell.Node(1)), "/", "text/html")
+		s.wantText(page, "DEGRADED", "n0 no longer leads "+path, "!evict")
+	})
+}
+
+// With HideNames or access control lists, the pages report a stuck leader without its path.
+func TestStuckLeaderKeepsHiddenPathSecret(t *testing.T) {
+	run(t, "", 1, withDir, func(s *stage) {
+		node := s.cell.Node(0)
+		cancel, _ := s.startStuck(node.Client, ordered(0))
+		cancel()
+		time.Sleep(40 * time.Second)
+		check := func(pages http.Handler) {
+			s.Helper()
+			for target, want := range map[string]string{
+				"/": "is stuck", "/status.json": "stopping_leaders", "/metrics": "stopping_seconds", "/livez?stuck=30s": "stuck: ",
+			} {
+				for _, accept := range []string{"", "text/html"} {
+					s.wantText(fetch(pages, target, accept), want, "!"+path)
+				}
+			}
+		}
+		check(chubbyhttp.Pages{HideNames: true}.Handler("", node))
+		s.restrictReading()
+		check(chubbyhttp.Handler("", node))
+	})
+}
+
+// The liveness probe refuses a limit that is not a positive duration.
+func TestLivezRefusesInvalidStuckLimit(t *testing.T) {
+	run(t, "", 1, withDir, func(s *stage) {
+		for _, limit := range []string{"", "60", "0s", "-1m"} {
+			s.wantCode(chubbyhttp.Handler("", s.cell.Node(0)), "/livez?stuck="+limit, http.StatusBadRequest)
+		}
+	})
+}
+
+// A member that hides an election's path gives its metrics the same path_hash as a remote client.
+func TestElectionMetricsSharePathHash(t *testing.T) {
+	run(t, "", 1, withDir, func(s *stage) {
+		node, client := s.cell.Node(0), s.cell.Dial()
+		s.start(client, "remote", healthy, nil)
+		s.on(0, healthy, nil)
+		hash := regexp.MustCompile(`path_hash="\w+"`).FindString(labels)
+		s.wantText(fetch(chubbyhttp.Metrics(client), "/", ""), "chubby_election_leading"+labels)
+		s.wantText(fetch(chubbyhttp.Pages{HideNames: true}.Handler("", node), "/metrics", ""), hash, "!"+path)
+		s.restrictReading()
+		s.wantText(fetch(chubbyhttp.Handler("", node), "/metrics", ""), hash, "!"+path)
+	})
+}
