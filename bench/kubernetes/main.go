@@ -70,7 +70,7 @@ func parseFlags() (options, error) {
 	flag.StringVar(&o.bin, "bin", "",
 		"`directory` with etcd, kube-apiserver, kube-controller-manager and kube-scheduler; default: they are on PATH")
 	flag.IntVar(&o.rounds, "rounds", 1, "how often the steps are gone through with each manifest")
-	all := flag.String("steps", "update,drain,kill,crash,shrink,scale", "what is done to the pods, in this order")
+	all := flag.String("steps", "update,drain,kill,quorum,crash,shrink,scale", "what is done to the pods, in this order")
 	flag.BoolVar(&o.clients, "clients", false, "the Deployment's pods run chubby serve, too, and clients lead")
 	flag.BoolVar(&o.inside, "inside", false, "the StatefulSet's pods run the service, too, and lead themselves")
 	flag.IntVar(&o.replicas, "replicas", manifestReplicas, "how many pods there are after the start, 3 to 16")
@@ -89,7 +89,7 @@ func parseFlags() (options, error) {
 	o.steps = strings.Split(*all, ",")
 	for _, name := range o.steps {
 		if steps[name] == nil {
-			return o, fmt.Errorf("-steps: there is no %q, but update, drain, kill, crash, shrink and scale", name)
+			return o, fmt.Errorf("-steps: there is no %q, but update, drain, kill, quorum, crash, shrink and scale", name)
 		}
 	}
 	return o, nil

@@ -92,10 +92,11 @@ var steps = map[string]func(*cluster, context.Context) error{
 	"scale":  (*cluster).scaleToZeroAndBack,
 	"crash":  (*cluster).rollOutCrash,
 	"shrink": (*cluster).shrink,
+	"quorum": (*cluster).killQuorum,
 }
 
 // deploymentOnly are the steps that a StatefulSet skips.
-var deploymentOnly = []string{"crash", "shrink"}
+var deploymentOnly = []string{"quorum", "crash", "shrink"}
 
 // testManifest applies a manifest, and runs the steps that the options name.
 func (c *cluster) testManifest(ctx context.Context, file string, o options) error {
