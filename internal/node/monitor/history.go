@@ -140,6 +140,17 @@ func (h *History) endOpenEvent(kind Kind, who string) {
 	}
 }
 
+// endOpenEvents closes all Open events of one kind.
+func (h *History) endOpenEvents(kind Kind) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for i := range h.events {
+		if e := &h.events[i]; e.Open && e.Kind == kind {
+			e.Open, e.Lasted = false, time.Since(e.At)
+		}
+	}
+}
+
 func (h *History) findOpenEvent(kind Kind, who string) *Event {
 	for i := range h.events {
 		if e := &h.events[i]; e.Open && e.Kind == kind && e.Who == shortenMiddle(who, maxNameBytes) {
