@@ -1,0 +1,118 @@
+package celltest
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/memnet"
+)
+
+var startReplicas = flag.Int("start-replicas", 10, "the number of replicas in TestManyReplicasStartTogether")
+
+// dialCounter counts the connections that a node tries to open.
+type dialCounter struct {
+	memnet.Named
+	dials *atomic.Int64
+}
+
+func (n dialCounter) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	n.dials.Add(1)
+	return n.Named.Dial(ctx, addr)
+}
+
+// More replicas than can vote start within one second, and all become ready in one cell. With -v
+// the test prints how many connections that took.
+func TestManyReplicasStartTogether(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New()
+		network.Delay(500*time.Microsecond, time.Millisecond)
+		var hosts []string
+		for i := range *startReplicas {
+			hosts = append(hosts, fmt.Sprint("n", i))
+		}
+		network.Name("replicas", hosts...)
+		var dials atomic.Int64
+		var nodes []*chubby.Node
+		began := time.Now()
+		for _, host := range hosts {
+			n, err := chubby.Open(chubby.Options{
+				ID: host, Listen: host + ":1", Join: []string{"replicas:1"}, Expect: 3,
+				Network: dialCounter{memnet.Named{Host: network.Host(host)}, &dials},
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer n.Close()
+			nodes = append(nodes, n)
+			time.Sleep(time.Second / time.Duration(len(hosts)))
+		}
+		for _, n := range nodes {
+			if err := n.WaitReady(within(t, time.Minute)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		t.Logf("%d replicas were ready after %v and %d connections", len(nodes), time.Since(began), dials.Load())
+		for _, n := range nodes {
+			if got, want := n.Status().CellID, nodes[0].Status().CellID; got != want {
+				t.Errorf("cell: got %s, want %s", got, want)
+			}
+		}
+	})
+}
+
+// A full cell refuses a further replica in one line that names the limit, and admits it when a
+// member has left.
+func TestFullCellRefusesReplicaInOneLine(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New()
+		var hosts, addrs []string
+		open := func() *chubby.Node {
+			id := fmt.Sprint(strings.Repeat("r", 240), len(hosts)) // Long IDs fill the list with few members.
+			hosts, addrs = append(hosts, id), append(addrs, id+":1")
+			o := chubby.Options{
+				ID: id, Listen: id + ":1", Join: slices.Clone(addrs[:min(len(addrs), 3)]), Expect: 1,
+				HeartbeatTimeout: 2 * time.Second, Network: network.Host(id),
+			}
+			if len(hosts) > 1 { // Nonvoters are ready sooner.
+				o.Expect, o.Nonvoter = 0, true
+			}
+			n, err := chubby.Open(o)
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { n.Close() })
+			return n
+		}
+		var admitted, refused *chubby.Node
+		var err error
+		for err == nil && len(hosts) < 30 {
+			admitted, refused = refused, open()
+			err = refused.WaitReady(within(t, 20*time.Second))
+		}
+		if !errors.Is(err, chubby.ErrOverloaded) || !errors.Is(err, chubby.ErrNoLeader) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("replica %d: got %v, want ErrOverloaded, ErrNoLeader and the context's error", len(hosts), err)
+		}
+		text := strings.ReplaceAll(err.Error(), hosts[len(hosts)-1], "ID")
+		if !strings.Contains(text, "the cell is full") || strings.Contains(text, "founded") || strings.Contains(text, "\n") || len(text) > 300 {
+			t.Errorf("got %q, want one short line that says that the cell is full", text)
+		}
+		if err := admitted.RemoveMember(within(t, time.Minute), hosts[3]); err != nil {
+			t.Fatal(err)
+		}
+		if err := refused.WaitReady(within(t, time.Minute)); err != nil {
+			t.Errorf("after a member has left: %v", err)
+		}
+	})
+}
