@@ -1,0 +1,35 @@
+package sim
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+)
+
+// runCrashLoop takes one step in a cell of three machines whose candidates have priorities.
+func runCrashLoop(t *testing.T, step string, releaseOnCrash bool) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t, 4, machines)
+		f.config.replicas, f.config.secret = 3, false
+		f.config.order, f.config.releaseOnCrash = priorities, releaseOnCrash
+		defer func() {
+			if t.Failed() {
+				t.Log(strings.Join(f.mu.timeline, "\n"))
+			}
+		}()
+		f.simulate(1, step)
+		if got := f.mu.tally["healthy candidate follows a crash"]; got != 2 {
+			t.Errorf("a healthy candidate has followed %d crashes, want 2", got)
+		}
+	})
+}
+
+// A healthy candidate follows a leader that crashes and restarts before its lease has expired.
+func TestFleetReplacesCrashingLeader(t *testing.T) {
+	runCrashLoop(t, "crash loop", false)
+}
+
+// A healthy candidate follows a leader that crashes and restarts during its lock-delay.
+func TestFleetReplacesCrashingLeaderWithLockDelay(t *testing.T) {
+	runCrashLoop(t, "crash loop with lock-delay", true)
+}
