@@ -4,8 +4,8 @@
 //	go -C examples/metrics run .
 //
 // It opens a cell of one node, writes to it, and prints some of the metrics that both libraries
-// then have. If your program already uses one of these libraries, copy prometheus.go or otel.go
-// into it. Other programs can serve chubbyhttp's /metrics and need neither file.
+// then have. A program with a Prometheus registry imports contrib/prometheus, as this one does. For
+// OpenTelemetry, copy otel.go. Other programs can serve chubbyhttp's /metrics and need neither.
 //
 // This example is a separate module, so that chubby does not depend on these libraries.
 package main
@@ -23,6 +23,7 @@ import (
 	"go.opentelemetry.io/otel/sdk/metric/metricdata"
 
 	"github.com/chubbygo/chubby"
+	chubbyprom "github.com/chubbygo/chubby/contrib/prometheus"
 )
 
 func main() {
@@ -49,7 +50,7 @@ func run(out io.Writer) error {
 
 	// Prometheus: register the collector beside your own, and serve the registry with promhttp.
 	registry := prometheus.NewRegistry()
-	if err := registry.Register(collector{node}); err != nil {
+	if err := registry.Register(chubbyprom.NewCollector(node, "")); err != nil {
 		return err
 	}
 	families, err := registry.Gather()

@@ -12,6 +12,7 @@ import (
 	"go.opentelemetry.io/otel/sdk/metric/metricdata"
 
 	"github.com/chubbygo/chubby"
+	chubbyprom "github.com/chubbygo/chubby/contrib/prometheus"
 )
 
 func TestRun(t *testing.T) {
@@ -41,7 +42,7 @@ func TestBothHaveAll(t *testing.T) {
 	}
 
 	registry := prometheus.NewPedanticRegistry()
-	registry.MustRegister(collector{node})
+	registry.MustRegister(chubbyprom.NewCollector(node, ""))
 	families, err := registry.Gather()
 	if err != nil {
 		t.Fatal(err)
