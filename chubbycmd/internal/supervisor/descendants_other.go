@@ -3,6 +3,7 @@
 package supervisor
 
 import (
+	"cmp"
 	"os/exec"
 	"syscall"
 	"time"
@@ -41,7 +42,7 @@ func (g *guard) listDescendants() []process {
 	if g.programExited {
 		return []process{{pid: -g.processGroup, name: "its group"}}
 	}
-	return []process{{pid: g.pid, group: g.processGroup, name: g.programName}}
+	return []process{{pid: g.pid, group: cmp.Or(g.processGroup, g.sharedGroup), name: g.programName}}
 }
 
 // killMarked does nothing, because only on Linux is the environment of other processes read.

@@ -17,6 +17,7 @@ type signalRelay struct {
 	directAt    map[syscall.Signal]time.Duration // when a signal came directly, before the holder's order
 	deliveredAt map[syscall.Signal]time.Duration // when the holder's last order for a signal was settled
 	dueAt       map[syscall.Signal]time.Duration // when a signal that the holder ordered is to be sent
+	groupAt     map[syscall.Signal]time.Duration // when the holder's whole process group got a signal
 }
 
 const (
@@ -34,6 +35,7 @@ func newSignalRelay() *signalRelay {
 		directAt:    make(map[syscall.Signal]time.Duration),
 		deliveredAt: make(map[syscall.Signal]time.Duration),
 		dueAt:       make(map[syscall.Signal]time.Duration),
+		groupAt:     make(map[syscall.Signal]time.Duration),
 	}
 }
 
@@ -45,6 +47,22 @@ func (r *signalRelay) recordDirect(s syscall.Signal, now time.Duration) {
 	} else {
 		r.directAt[s] = now
 	}
+}
+
+// recordGroupSignal records that the holder's whole process group got a signal. It ignores a report
+// just after a forward: no forward is left that it could belong to, so it would swallow a later signal.
+func (r *signalRelay) recordGroupSignal(s syscall.Signal, now time.Duration) {
+	if sent, ok := r.deliveredAt[s]; !ok || now-sent >= duplicateSignalWindow {
+		r.groupAt[s] = now
+	}
+}
+
+// takeGroupSignal reports whether the holder's process group has just had a signal that is due, and
+// forgets that.
+func (r *signalRelay) takeGroupSignal(s syscall.Signal, now time.Duration) bool {
+	at, ok := r.groupAt[s]
+	delete(r.groupAt, s)
+	return ok && now-at < directSignalWindow
 }
 
 // scheduleForward schedules a signal that the holder ordered, unless it is a duplicate. The signal

@@ -48,6 +48,9 @@ type Options struct {
 	// Terminal keeps the program in this process's group, so that Ctrl-C and Ctrl-Z reach both.
 	// Otherwise the program gets a process group of its own.
 	Terminal bool
+	// ForwardsSignals says that the holder passes on its own signals with Program.Signal. With
+	// Terminal, one more process then finds out which of them the program has already.
+	ForwardsSignals bool
 	// Leave lets the program's children keep running after the program has exited by itself.
 	// Otherwise the guard waits until they have exited too. It has no effect on Windows.
 	Leave bool

@@ -1,0 +1,74 @@
+//go:build unix
+
+package supervisor
+
+import (
+	"bufio"
+	"errors"
+	"os"
+	"strconv"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// The listener reports a signal to its process group, and exits when its holder is gone.
+func TestGroupListenerReportsSignals(t *testing.T) {
+	cmd := guardCommand([]string{os.Args[0], "guard"}, argGroupListener)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	holder, inErr := cmd.StdinPipe()
+	out, outErr := cmd.StdoutPipe()
+	if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
+		t.Fatal(err)
+	}
+	defer holder.Close()
+	lines := bufio.NewReader(out)
+	want(t, lines, "0")
+	for _, s := range []syscall.Signal{syscall.SIGUSR1, syscall.SIGTERM} {
+		if err := syscall.Kill(-cmd.Process.Pid, s); err != nil {
+			t.Fatal(err)
+		}
+		want(t, lines, strconv.Itoa(int(s)))
+	}
+	holder.Close()
+	wantEnd(t, lines)
+	if err := cmd.Wait(); err != nil {
+		t.Error(err)
+	}
+}
+
+// The guard leaves the holder's process group out of one forward if that group has just had the
+// signal. A report that is old, or that comes after its forward, does not swallow a later signal.
+func TestRelaySkipsGroupThatHasTheSignal(t *testing.T) {
+	const s, start = syscall.SIGHUP, time.Hour
+	for name, c := range map[string]struct {
+		reportAt time.Duration // the holder's orders come at 0 and at 1 s
+		want     [2]bool
+	}{
+		"report before the order":  {-time.Millisecond, [2]bool{true, false}},
+		"report after the order":   {forwardDelay / 2, [2]bool{true, false}},
+		"report after the forward": {2 * forwardDelay, [2]bool{false, false}},
+		"old report":               {-directSignalWindow, [2]bool{false, false}},
+	} {
+		r, reported := newSignalRelay(), false
+		reportBefore := func(at time.Duration) {
+			if !reported && c.reportAt < at {
+				reported = true
+				r.recordGroupSignal(s, start+c.reportAt)
+			}
+		}
+		var got [2]bool
+		for i, at := range []time.Duration{0, time.Second} {
+			reportBefore(at)
+			r.scheduleForward(s, start+at, forwardDelay)
+			reportBefore(at + forwardDelay)
+			if due, _ := r.nextDue(start + at + forwardDelay); due != s {
+				t.Fatalf("%s: signal %d is due, want %d", name, due, s)
+			}
+			got[i] = r.takeGroupSignal(s, start+at+forwardDelay)
+		}
+		if got != c.want {
+			t.Errorf("%s: the group is left out: got %v, want %v", name, got, c.want)
+		}
+	}
+}
