@@ -79,6 +79,7 @@ func TestEventStreamsAtAHandover(t *testing.T) {
 			}
 			request, err := http.NewRequest(tc.method, "http://n1:8080/", nil)
 			s.must(err)
+			request.Header.Set("Accept", "text/event-stream")
 			answer, err := s.cell.Transport(chubbytest.Outside).RoundTrip(request)
 			s.must(err)
 			defer answer.Body.Close()
