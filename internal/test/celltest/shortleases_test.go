@@ -93,7 +93,7 @@ func TestShortLeaseHolderReconnectsInTime(t *testing.T) {
 		{"member unreachable", false, (*chubbytest.Cell).CutClients},
 		{"member frozen", false, (*chubbytest.Cell).Pause},
 		{"member without leader", false, func(*chubbytest.Cell, int) {}},
-		{"dials dropped", true, (*chubbytest.Cell).CutClients},
+		{"member frozen and dials dropped", true, (*chubbytest.Cell).Pause},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
