@@ -44,6 +44,8 @@ var steps = []step{
 	{name: "crash loop with lock-delay", fits: mayCrashInPlace, take: (*fleet).crashWithLockDelay, noFaults: true},
 	{name: "switchovers", fits: hasOrder, take: (*fleet).switchServiceLeader, noFaults: true},
 	{name: "sick candidates", fits: hasOrder, take: (*fleet).sickenAllButOne, noFaults: true},
+	{name: "far nonvoter", fits: always, take: (*fleet).addFarNonvoter, noFaults: true},
+	{name: "replicas come and go", fits: hasThreeVoters, take: (*fleet).churnReplicas},
 	{name: "witness added or dropped", fits: hasTwoVoters, take: (*fleet).toggleWitness},
 
 	{name: "update with surge", fits: isDeployment, take: (*fleet).updateWithSurge, noFaults: true},
@@ -55,6 +57,7 @@ var steps = []step{
 	{name: "most pods lost", fits: isDeployment, take: (*fleet).loseMostPods, noFaults: true},
 	{name: "restart in place", fits: isDeployment, take: (*fleet).restartSomePods, noFaults: true},
 	{name: "cached name", fits: both(isDeployment, hasRoom), take: (*fleet).restartBehindCachedName, noFaults: true},
+	{name: "same revision", fits: isDiskless, take: (*fleet).repeatRevision, noFaults: true},
 	{name: "zone outage", fits: both(isDeployment, hasNoSecret), take: (*fleet).loseZones, noFaults: true},
 
 	{name: "member added", fits: both(hasDisks, hasRoom), take: (*fleet).addMember},
