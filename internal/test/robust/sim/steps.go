@@ -58,7 +58,9 @@ var steps = []step{
 	{name: "restart in place", fits: isDeployment, take: (*fleet).restartSomePods, noFaults: true},
 	{name: "cached name", fits: both(isDeployment, hasRoom), take: (*fleet).restartBehindCachedName, noFaults: true},
 	{name: "same revision", fits: isDiskless, take: (*fleet).repeatRevision, noFaults: true},
-	{name: "zone outage", fits: both(isDeployment, hasNoSecret), take: (*fleet).loseZones, noFaults: true},
+	{name: "zone outage", fits: both(ignoresZones, hasNoSecret), take: (*fleet).loseZones, noFaults: true},
+	{name: "each zone lost", fits: spreadsVotes, take: (*fleet).loseEachZone, noFaults: true},
+	{name: "removed while cut off", fits: isDeployment, take: (*fleet).cutOffReplica, noFaults: true},
 
 	{name: "member added", fits: both(hasDisks, hasRoom), take: (*fleet).addMember},
 	{name: "member removed", fits: both(hasDisks, hasThreeVoters), take: (*fleet).removeAnyMember},
@@ -250,7 +252,7 @@ func (f *fleet) losePods() {
 // the new pods never gets a process.
 func (f *fleet) loseMostPods() {
 	f.ledger.allowDataLoss()
-	lost := f.chooseVictims(f.replicas(), min(len(f.replicas()), votersMost)/2+1)
+	lost := f.chooseVictims(f.replicas(), f.wantedVoters()/2+1)
 	f.removeReplicas(pick(f.rng, killed, powerCut), lost...)
 	made := f.createReplicas(len(lost), f.version)
 	made[0].version.missing = oneIn(f.rng, 2)
