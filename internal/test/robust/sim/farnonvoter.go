@@ -7,7 +7,7 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// roundTripMax is the longest round trip at which docs/deploy.md promises that a holder keeps its
+// roundTripMax is the longest round trip at which docs/tuning.md promises that a holder keeps its
 // lock with default options.
 const roundTripMax = 300 * time.Millisecond
 
