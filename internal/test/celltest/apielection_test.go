@@ -15,7 +15,7 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// electionLines keeps the lines that tell of won and lost elections.
+// electionLines collects the log messages about won and lost elections.
 type electionLines struct {
 	slog.Handler
 	mu    sync.Mutex
@@ -34,8 +34,8 @@ func (e *electionLines) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// The log and the gauge follow a leadership through a cut, its rescue and its end. A lock is in
-// neither.
+// A node updates its log and the chubby_leaderships gauge each time it wins, loses or regains an
+// election. An ordinary lock appears in neither.
 func TestLeadershipIsLoggedAndCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
@@ -99,7 +99,8 @@ func TestLeadershipIsLoggedAndCounted(t *testing.T) {
 	})
 }
 
-// A leader that steps down lets the waiting candidate lead, and leads again after it.
+// A leader whose callback returns ErrStepDown lets the waiting candidate lead, and leads again
+// afterwards.
 func TestStepDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
@@ -129,7 +130,7 @@ func TestStepDown(t *testing.T) {
 	})
 }
 
-// Only the end of its own context makes RunLeader return context.Canceled.
+// RunLeader returns context.Canceled only if the caller's own context was canceled.
 func TestRunLeaderIsCanceledOnlyByItsCaller(t *testing.T) {
 	own := errors.New("the program's own")
 	for _, tc := range []struct {
@@ -168,7 +169,8 @@ func TestRunLeaderIsCanceledOnlyByItsCaller(t *testing.T) {
 	}
 }
 
-// Members and dialled clients see the sequencer that the leader has.
+// Leader and ObserveLeader report the elected leader's fencing token, on members and on remote
+// clients.
 func TestLeaderInfoHasTheSequencer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
@@ -191,7 +193,8 @@ func TestLeaderInfoHasTheSequencer(t *testing.T) {
 	})
 }
 
-// Programs serve LeaderInfo as JSON, also while nobody leads.
+// An empty LeaderInfo marshals to JSON without an error, because programs also serve LeaderInfo
+// while no leader is elected.
 func TestLeaderInfoOfNobodyIsJSON(t *testing.T) {
 	if _, err := json.Marshal(chubby.LeaderInfo{}); err != nil {
 		t.Error(err)

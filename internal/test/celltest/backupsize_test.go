@@ -10,8 +10,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// A backup over a dialled Client takes the memory of a few parts, on both sides together, however
-// large it is: here it has 50 MB.
+// A remote client takes a 50 MB backup with at most 16 MiB of extra heap, client and server
+// together.
 func TestBackupInBoundedMemory(t *testing.T) {
 	if testing.Short() {
 		t.Skip("50 MB")
@@ -54,7 +54,7 @@ func TestBackupInBoundedMemory(t *testing.T) {
 	}
 }
 
-// liveHeap gives the bytes that are in use.
+// liveHeap returns the heap bytes in use after a garbage collection.
 func liveHeap() int {
 	runtime.GC()
 	var s runtime.MemStats
@@ -62,7 +62,7 @@ func liveHeap() int {
 	return int(s.HeapAlloc)
 }
 
-// weighing measures what is held while it is written to, from time to time.
+// weighing is a writer that samples the growth of the live heap after every 10 MiB written.
 type weighing struct{ before, bytes, most int }
 
 func (w *weighing) Write(p []byte) (int, error) {

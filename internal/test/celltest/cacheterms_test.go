@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// A writer gets through after a caching client has died, although every term is shorter than the
-// wait for that client's cache.
+// A write succeeds after a caching client has crashed, even if every Raft term is shorter than the
+// wait for that client's cache lease.
 func TestDeadCacheDoesNotBlockWritesInShortTerms(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -31,8 +31,8 @@ func TestDeadCacheDoesNotBlockWritesInShortTerms(t *testing.T) {
 	}, withoutLog)
 }
 
-// A new leader that inherits the silence of a caching client still waits for the rest of the client's
-// cache lease, so the client never reads a value that was overwritten.
+// A new Raft leader waits for the rest of an unreachable client's cache lease before it completes a
+// write, so the client never reads the overwritten value.
 func TestInheritedSilenceLeavesNoStaleCache(t *testing.T) {
 	t.Parallel()
 	for _, silence := range []time.Duration{0, 400 * time.Millisecond, 900 * time.Millisecond, 1300 * time.Millisecond} {

@@ -11,7 +11,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// Whoever is asked gives all children in order, from any place on, while others come and go.
+// Children lists a large directory in order, from any starting point and during concurrent changes,
+// on the Raft leader, a follower and a remote client.
 func TestChildren(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)

@@ -11,7 +11,7 @@ import (
 // soon is less than any lease, and enough for an election and a write.
 const soon = 3 * time.Second
 
-// wantFree takes a lock on node i, which must be free.
+// wantFree fails the test unless node i acquires the lock without waiting for a lease to expire.
 func wantFree(t *testing.T, cell *chubbytest.Cell, i int, path string) {
 	t.Helper()
 	start := time.Now()
@@ -27,8 +27,8 @@ func wantFree(t *testing.T, cell *chubbytest.Cell, i int, path string) {
 	}
 }
 
-// All members are closed at the same moment, as by a deploy: who has nothing to end stays until the
-// holder's session has ended, so the lock is free although the holder's node never comes back.
+// Closing all members at the same moment releases their locks, even if the holder never restarts.
+// Members without a session keep the quorum until the holder's session is closed.
 func TestCloseAllAtOnce(t *testing.T) {
 	t.Parallel()
 	for holder := range 3 {
@@ -53,8 +53,8 @@ func TestCloseAllAtOnce(t *testing.T) {
 	}
 }
 
-// The holder is closed while the cell has no majority: when it is back, the cell ends its session,
-// and no other one.
+// A node that was closed while the cell had no quorum gets its locks released when it restarts. The
+// lock of a node that crashed stays held until its lease expires.
 func TestCloseWithoutMajority(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -76,7 +76,7 @@ func TestCloseWithoutMajority(t *testing.T) {
 	})
 }
 
-// A member that is closed alone waits for nobody, though the others have sessions.
+// Close on a single follower returns immediately, although other members have open sessions.
 func TestCloseAloneIsQuick(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

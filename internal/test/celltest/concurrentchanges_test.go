@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// Members may be changed by several callers at once, on any member, and beside a node that has just
-// joined and gets its vote: each has its turn.
+// Concurrent RemoveMember and AddVoter calls on different members all succeed, even while a new
+// node is being promoted to voter.
 func TestChangesAtOnce(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 5, func(t *testing.T, cell *chubbytest.Cell) {
@@ -41,8 +41,8 @@ func TestChangesAtOnce(t *testing.T) {
 	})
 }
 
-// A change that has to wait for another one is done in its turn, whoever asks for it, and refused
-// by nobody.
+// RemoveMember, AddVoter and TransferLeadership wait for a pending membership change and then
+// succeed, whether or not they are called on the Raft leader.
 func TestChangeWaitsForItsTurn(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -16,9 +16,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A dialled client is home at a member that stays in contact with the cell leader and falls behind
-// all the same, because its disk takes nothing. The client goes to another one, and so do its
-// watches.
+// A remote client moves its reads and watches to another member when its member falls behind
+// because of a stalled disk, even though that member still reaches the Raft leader.
 func TestClientLeavesMemberThatIsBehind(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -52,8 +51,8 @@ func TestClientLeavesMemberThatIsBehind(t *testing.T) {
 	})
 }
 
-// A Lock call that waits hears of its grant from the member where the client is home. If that falls
-// behind, another one tells it.
+// A remote client that waits in Lock learns of its grant from another member when its own member
+// falls behind.
 func TestGrantBehindSlowMember(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -84,7 +83,7 @@ func TestGrantBehindSlowMember(t *testing.T) {
 	})
 }
 
-// homeAt has a dialled client go to a member, where it stays.
+// homeAt makes a remote client use the member with the index home.
 func homeAt(t *testing.T, cell *chubbytest.Cell, c *chubby.Client, home int) {
 	t.Helper()
 	for _, i := range others(len(cell.Nodes()), home) {
@@ -94,8 +93,8 @@ func homeAt(t *testing.T, cell *chubbytest.Cell, c *chubby.Client, home int) {
 	cell.Heal()
 }
 
-// A client that does nothing but watch asks its member once in 20 s. When that falls behind, it
-// tells the client, which goes to another one and hears of what happens there.
+// A remote client that only watches moves to another member within seconds when its member falls
+// behind. The member must notify the client, because such a client polls only every 20 s.
 func TestWatchLeavesMemberThatIsBehind(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -140,7 +139,7 @@ func TestWatchLeavesMemberThatIsBehind(t *testing.T) {
 	})
 }
 
-// dialCount is a network that counts the connections made in it.
+// dialCount is a network that counts successful dials.
 type dialCount struct {
 	chubby.Network
 	made *atomic.Int64
@@ -158,8 +157,8 @@ func (d dialCount) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return c, err
 }
 
-// After all members were away, each client comes back by one of them and works, and dials the
-// others later: a crowd has a third of the handshakes in its way.
+// After all members restart, each remote client first reconnects to a single member and dials the
+// other members later, so that fewer handshakes delay recovery.
 func TestClientsComeBackByOneMember(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -202,8 +201,8 @@ func TestClientsComeBackByOneMember(t *testing.T) {
 	})
 }
 
-// Clients that have come back by one member dial the others when that one falls silent, and not
-// when the crowd is over.
+// A remote client that has reconnected to only one member dials the other members as soon as that
+// member is unreachable, and keeps its lock.
 func TestOnlyMemberFallsSilent(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -254,9 +253,8 @@ func TestOnlyMemberFallsSilent(t *testing.T) {
 	})
 }
 
-// A dialled client loses its home, and the next one has no place for reads and writes. A Lock call
-// that waits goes on waiting and gets the lock; loops over Watch and ObserveLeader go on, and miss
-// nothing.
+// A remote client's pending Lock, Watch and ObserveLeader calls keep running and miss nothing when
+// the client fails over to an overloaded member.
 func TestWaitingOutlivesBusyMember(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
@@ -329,10 +327,9 @@ func TestWaitingOutlivesBusyMember(t *testing.T) {
 	})
 }
 
-// A dialled client leaves a member and comes back while a write still runs there, and the busy
-// member refuses the call by which the client comes back. The write has reached the cell, so the
-// client must not say that it was refused, and the next write must not get its answer: it would be
-// lost although it was acknowledged.
+// When an overloaded member refuses a returning client that still has a write pending there, the
+// client does not report the executed write as refused. The next write must not get that write's
+// response, or it would be acknowledged but lost.
 func TestRefusedReturnToMember(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {

@@ -10,9 +10,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A Client knows three members by the one name that stands for them. It loses nothing, whichever of
-// them is silent, is apart from the others, or is replaced: it finds the next one in time for its
-// session, whose lease is short.
+// A remote client that dials one DNS name keeps its lock when any member is partitioned,
+// unreachable or replaced, even with a lease of only two seconds.
 func TestDialName(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -15,8 +15,8 @@ import (
 	"github.com/chubbygo/chubby/recipes"
 )
 
-// The error of a call has the cause of its context, but the outcome of another call in that cause
-// does not pass for its own.
+// A canceled call returns an error that wraps the context's cause, but does not match chubby errors
+// inside that cause, because those describe a different call.
 func TestErrorsCarryTheCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1)
@@ -67,8 +67,9 @@ func TestErrorsCarryTheCause(t *testing.T) {
 	})
 }
 
-// A caller that tries again after a timeout must stop when it is cancelled, also if errgroup has
-// cancelled it for the timeout of a sibling. The reverse holds too.
+// A call's error matches only its own context's error, Canceled or DeadlineExceeded, even if the
+// context's cause wraps the other. Otherwise a caller that retries timeouts would keep retrying
+// after errgroup canceled it for a sibling's timeout.
 func TestErrorsMatchOneContextError(t *testing.T) {
 	for want, other := range map[error]error{
 		context.Canceled: context.DeadlineExceeded, context.DeadlineExceeded: context.Canceled,
@@ -120,8 +121,8 @@ func TestErrorsMatchOneContextError(t *testing.T) {
 	}
 }
 
-// Work returns the error of its context, as database/sql and net/http do. The caller must learn that
-// the lock was lost, or it takes the error for its own shutdown.
+// WithLock and Locker.Run return ErrLockLost when the lock is lost and the callback returns only
+// its context's error. Otherwise the caller would mistake the loss for its own shutdown.
 func TestWorkThatLostItsLockSaysSo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1)
@@ -161,7 +162,8 @@ func TestWorkThatLostItsLockSaysSo(t *testing.T) {
 	})
 }
 
-// The work is done, and the lock was held to the end. An error would make the caller do it again.
+// WithLock returns nil if the work finished under the lock, even if a canceled context or an
+// unreachable cell delays the release. An error would make the caller repeat the work.
 func TestWithLockReportsFinishedWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1)

@@ -11,10 +11,9 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// Writes through a follower have to wait at the cell leader: for a client that is cut off and
-// caches what they change, or for a snapshot because the log is full. An Unlock through the same
-// follower does not wait for them, and the next holder has the lock at once. Nor does a write to
-// another entry wait for that client.
+// Unlock on a follower completes immediately while that follower's earlier writes wait at the Raft
+// leader, for an unreachable caching client or for log space. A write to another key does not wait
+// for the caching client either.
 func TestFollowerDoesNotHoldUpOthers(t *testing.T) {
 	t.Parallel()
 	const soon = 100 * time.Millisecond
@@ -91,8 +90,8 @@ func TestFollowerDoesNotHoldUpOthers(t *testing.T) {
 	})
 }
 
-// Hundreds of callers write through a follower, one after the other, and all of them have to wait
-// at the cell leader. Reads and what frees something get through all the same.
+// Get and Unlock on a follower complete immediately while 800 writes from that follower wait at the
+// Raft leader.
 func TestCrowdBehindFollowerHoldsUpNobody(t *testing.T) {
 	t.Parallel()
 	const soon = 100 * time.Millisecond
@@ -135,7 +134,7 @@ func TestCrowdBehindFollowerHoldsUpNobody(t *testing.T) {
 	}
 }
 
-// slowSnapshot has one node take a second for a snapshot, so that its log stays full for as long.
+// slowSnapshot delays one node's snapshot by a second, so that its log stays full for that long.
 type slowSnapshot struct{ id atomic.Value }
 
 func (s *slowSnapshot) options(o *chubby.Options) {
@@ -149,7 +148,7 @@ func (s *slowSnapshot) options(o *chubby.Options) {
 	}
 }
 
-// fill returns when writes wait for the snapshot of the cell leader.
+// fill writes until further writes have to wait for the Raft leader's snapshot.
 func (s *slowSnapshot) fill(t *testing.T, lead *chubby.Node) {
 	s.id.Store(lead.Status().ID)
 	for waits := false; !waits; {

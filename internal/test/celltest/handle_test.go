@@ -13,8 +13,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// onEach runs f on the cell leader, on a follower and on a dialled Client of one cell, each in a
-// directory of its own. other is a Client of another process.
+// onEach runs f with the Raft leader, a follower and a remote client of one cell as c, each in its
+// own directory. The client other belongs to a different process.
 func onEach(t *testing.T, f func(t *testing.T, dir string, c, other *chubby.Client)) {
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Leader()
@@ -57,7 +57,8 @@ func wantErr(t *testing.T, what string, err, want error) {
 
 var forAll = chubby.HandleOptions{Write: true, ChangeACL: true}
 
-// The ten rules of the original's file system.
+// Handles create, open, close, delete and lock files and directories according to the ten file
+// system rules of the original ChubbyGo project.
 func TestTenRules(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
@@ -171,6 +172,8 @@ func TestTenRules(t *testing.T) {
 	})
 }
 
+// A handle reads and writes its key, and refuses invalid arguments and operations that it was not
+// opened for. Once the key is deleted, calls return ErrNotFound even if the key is created again.
 func TestHandleCalls(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
@@ -270,8 +273,8 @@ func TestHandleCalls(t *testing.T) {
 	})
 }
 
-// A handle travels as a text. The text is for one entry and one use, and nobody can make it but the
-// cell.
+// Another client can open a handle from its text form, but ParseHandle refuses text that was
+// altered, for example to name another key or other permissions.
 func TestHandleText(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
@@ -339,7 +342,8 @@ func TestHandleText(t *testing.T) {
 	})
 }
 
-// Poison ends calls in flight and gives the lock back, its Context first.
+// Poison fails the handle's pending calls with ErrClosed, cancels its lock's context and releases
+// the lock.
 func TestHandlePoison(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
@@ -395,7 +399,8 @@ func TestHandlePoison(t *testing.T) {
 	})
 }
 
-// After SetSequencer the handle is good for as long as that lock is held.
+// After SetSequencer, a handle's calls fail with ErrStaleSequencer once the lock behind that
+// fencing token is released.
 func TestHandleSequencer(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
@@ -449,8 +454,8 @@ func TestHandleSequencer(t *testing.T) {
 	})
 }
 
-// A handle that waits for its entry's lock does not get it once the lock that it is tied to is
-// gone.
+// A waiting Acquire fails with ErrStaleSequencer if the fencing token given to SetSequencer becomes
+// stale during the wait.
 func TestHandleSequencerWhileWaiting(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
@@ -491,7 +496,8 @@ func TestHandleSequencerWhileWaiting(t *testing.T) {
 	})
 }
 
-// Events of a handle end with its entry.
+// Handle.Events reports changes to the handle's key, and stops with ErrNotFound when the key is
+// deleted.
 func TestHandleEvents(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
@@ -533,7 +539,8 @@ func mustSetClient(t *testing.T, c *chubby.Client, path string) {
 	}
 }
 
-// Handles outlive the cell leader, and end with their session.
+// A handle and its lock survive a crash of the Raft leader, but the handle is closed with its
+// session.
 func TestHandleSurvivesLeader(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -593,7 +600,8 @@ func TestHandleSurvivesLeader(t *testing.T) {
 	})
 }
 
-// A call that is cut off tells that it is uncertain, and what it left is taken back.
+// Handle.Close returns ErrUncertain during a partition, and the handle's ephemeral key is deleted
+// after the partition heals.
 func TestHandleUncertain(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

@@ -11,9 +11,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// The disk of a follower does not answer any more, as a network disk whose server is gone, and the
-// program's log lies on it. The node stops, and a program that waits for Done must learn of it, and
-// be able to close the node.
+// When a follower's disk and logger both hang, as with a lost network volume, the node stops, Done
+// is closed and Close returns.
 func TestDoneWithHangingDisk(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -54,8 +53,7 @@ func TestDoneWithHangingDisk(t *testing.T) {
 	})
 }
 
-// Nobody writes while the disk hangs, so that no write tells of it. What asks for the free space
-// waits for ever all the same, and Close must not.
+// Close returns even if the free-space check is blocked on a hung disk that no write has detected.
 func TestCloseWithSilentDisk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

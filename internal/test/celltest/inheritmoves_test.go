@@ -11,10 +11,10 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// The tests of this file show that elections keep no lock shut. Those of inherit_test.go show that
-// they open none too early.
+// The tests in this file check that Raft elections do not keep a dead holder's lock held. The tests
+// in inherit_test.go check that elections never release a lock too early.
 
-// repeat calls trouble again and again in the background, until stop is called.
+// repeat calls trouble in a loop in the background, until stop is called.
 func repeat(t *testing.T, trouble func()) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
@@ -29,8 +29,8 @@ func repeat(t *testing.T, trouble func()) (stop func()) {
 	}
 }
 
-// timeLockOfDeadHolder lets a holder die at once, and repeats trouble until another client has the
-// lock. It returns the time since the holder asked for the lock.
+// timeLockOfDeadHolder crashes a client right after it acquires a lock, and repeats trouble until
+// another client has the lock. It returns the time since the first client requested the lock.
 func timeLockOfDeadHolder(t *testing.T, cell *chubbytest.Cell, trouble func(), opts ...chubby.LockOption) time.Duration {
 	t.Helper()
 	dead, next := cell.Dial(), cell.Dial()
@@ -46,7 +46,8 @@ func timeLockOfDeadHolder(t *testing.T, cell *chubbytest.Cell, trouble func(), o
 	return time.Since(began)
 }
 
-// elections are ways to change the cell leader every few seconds, with the former leader alive.
+// elections are ways to change the Raft leader every few seconds while the former leader stays
+// alive.
 var elections = map[string]func(*chubbytest.Cell){
 	"pauses": func(cell *chubbytest.Cell) {
 		time.Sleep(5 * time.Second) // The last pause is forgotten, so the next one causes an election.
@@ -66,7 +67,8 @@ var elections = map[string]func(*chubbytest.Cell){
 	},
 }
 
-// A lease of 12 s and a lock-delay of 10 s pass, although no term is as long as either.
+// A dead holder's 12 s lease and 10 s lock-delay expire on time, although the Raft leader changes
+// every few seconds.
 func TestElectionsRenewNoLease(t *testing.T) {
 	t.Parallel()
 	for name, elect := range elections {
@@ -84,7 +86,8 @@ func TestElectionsRenewNoLease(t *testing.T) {
 	}
 }
 
-// While one of three members is dead, each pause of another is an election.
+// A dead holder's lock is released within 20 s, although one of three members is down and repeated
+// pauses of another member cause elections.
 func TestLockMovesBesideDeadMemberAndPauses(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -103,7 +106,8 @@ func TestLockMovesBesideDeadMemberAndPauses(t *testing.T) {
 	}, withoutLog)
 }
 
-// The evicted holder lives, and asks each new leader for a renewal.
+// EndSession expires a live holder's session although the Raft leader keeps changing and the holder
+// asks each new leader for a renewal.
 func TestEvictionEndsDespiteElections(t *testing.T) {
 	t.Parallel()
 	for name, elect := range elections {
