@@ -9,14 +9,14 @@ import (
 	"testing"
 )
 
-// The daily job of deploy.md runs until it has succeeded once. Cron mails all output, so the job is
+// The daily job of command.md runs until it has succeeded once. Cron mails all output, so the job is
 // silent if all is well, and ends with an error otherwise.
 func TestDailyJob(t *testing.T) {
 	if _, err := exec.LookPath("sh"); err != nil || runtime.GOOS == "windows" || testing.Short() {
 		t.Skip("takes a shell, and some seconds")
 	}
 	t.Parallel()
-	_, section, _ := strings.Cut(read(t, "deploy.md"), "A job that runs once a day")
+	_, section, _ := strings.Cut(read(t, "command.md"), "A job that runs once a day")
 	job := steps(section)[0].script
 	c := newCell(t)
 	for name, script := range map[string]string{
