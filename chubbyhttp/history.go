@@ -68,7 +68,7 @@ func newHistoryView(r *probeRound, o *chubby.Overview) (v historyView) {
 	}
 	events, longest := health.LastHour(r.answers, named)
 	if d := now.Sub(r.ownStatus.Began); d < historyLength {
-		v.UptimeNote = "this node has run for " + health.Brief(d)
+		v.UptimeNote = "this node started " + health.Brief(d) + " ago"
 	}
 	v.Lanes = buildLanes(events, longest, now)
 	if rates, times := buildCharts(r, now); rates != nil {
@@ -112,10 +112,10 @@ func newTimelineBar(from, to float64, class, text string) timelineBar {
 // buildLanes draws the events as bars on the timeline. s is the status of the member that has run
 // longest, which knows the most cell leaders.
 func buildLanes(events []chubby.PastEvent, s *chubby.Status, now time.Time) []timelineLane {
-	leaders := timelineLane{Name: "cell leader"}
-	silent := timelineLane{Name: "silent"}
+	leaders := timelineLane{Name: "Raft leader"}
+	silent := timelineLane{Name: "unreachable"}
 	elections := timelineLane{Name: "app elections"}
-	expired := timelineLane{Name: "expired"}
+	expired := timelineLane{Name: "lost sessions"}
 	leaderID, from := s.LeaderID, timelinePercent(now.Add(-s.LeaderFor), now)
 	firstChange := slices.IndexFunc(events, func(e chubby.PastEvent) bool {
 		return e.Kind == chubby.PastLeader || e.Kind == chubby.PastNoLeader
@@ -245,13 +245,13 @@ func buildCharts(r *probeRound, now time.Time) (rates, times *chart) {
 	worst := brief(time.Duration(slowest * float64(time.Second)))
 	rates = &chart{
 		Figures: []labeledValue{{"writes/s", figure(rate(m))}, {"max", figure(fastest)}},
-		Description: fmt.Sprintf("Writes a second in the last hour: now %s, at most %s",
+		Description: fmt.Sprintf("Writes per second in the last hour: now %s, at most %s",
 			figure(rate(m)), figure(fastest)),
 		Lines: []chartLine{draw(classRateArea, fastest, rate), draw(classRate, fastest, rate)},
 	}
 	times = &chart{
 		Figures: []labeledValue{{"median", took(m.Median)}, {"p99", took(m.P99)}, {"max", worst}},
-		Description: fmt.Sprintf("How long writes took: half of them %s, 99 of 100 %s; in the worst minute %s",
+		Description: fmt.Sprintf("Write latency: median %s, 99th percentile %s; in the worst minute %s",
 			took(m.Median), took(m.P99), worst),
 		Lines: []chartLine{draw(classMedian, slowest, median), draw(classP99, slowest, p99)},
 	}

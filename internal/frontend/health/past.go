@@ -13,28 +13,28 @@ import (
 func Past(e chubby.PastEvent) string {
 	who, before, path := Plain(e.Who), Plain(e.Before), Plain(e.Path)
 	if who == "" {
-		who = "somebody without a name"
+		who = "an unnamed client"
 	}
 	var text string
 	switch e.Kind {
 	case chubby.PastLeader:
-		text = who + " leads the cell"
+		text = who + " became Raft leader"
 		if before != "" && before != who {
 			text += " after " + before
 		}
 		if e.Lasted >= 10*time.Millisecond {
-			text += "; nobody led for " + Brief(e.Lasted)
+			text += "; there was none for " + Brief(e.Lasted)
 		}
 	case chubby.PastNoLeader:
-		text = "nobody led the cell for "
+		text = "there was no Raft leader for "
 		if e.Open {
-			text = "nobody has led the cell for "
+			text = "there has been no Raft leader for "
 		}
 		text += Brief(e.Lasted)
 	case chubby.PastSilent:
-		text = who + " was silent for "
+		text = who + " was unreachable for "
 		if e.Open {
-			text = who + " has been silent for "
+			text = who + " has been unreachable for "
 		}
 		text += Brief(e.Lasted)
 	case chubby.PastElected:
@@ -45,10 +45,10 @@ func Past(e chubby.PastEvent) string {
 	case chubby.PastExpired, chubby.PastCrashed:
 		text = "the session of " + who + " expired"
 		if e.Kind == chubby.PastCrashed {
-			text = "the process of " + who + " ended"
+			text = "the process of " + who + " exited"
 		}
 		if path != "" {
-			text += ", which held " + path
+			text += " while holding " + path
 		}
 		if e.Locks > 1 {
 			text += " and " + countWithNoun(e.Locks-1, "more lock", "more locks")
@@ -106,7 +106,7 @@ func Holder(l *chubby.HeldLock) string {
 	text := strings.Join(names, ", ")
 	switch {
 	case l.Delayed:
-		return "nobody yet, in its lock-delay"
+		return "nobody until its lock-delay has passed"
 	case len(names) == 0:
 		return "nobody"
 	case l.More > 0:

@@ -24,7 +24,7 @@ func (s *survey) findSlowAnswers() []Finding {
 	f := Finding{
 		Kind:   SlowAnswers,
 		Advice: s.leaderID != "",
-		Text:   "members take up to " + formatDuration(slowest) + " to answer",
+		Text:   "members take up to " + formatDuration(slowest) + " to respond",
 	}
 	var starved, slowDisks []string
 	nearLimit := false
@@ -37,22 +37,22 @@ func (s *survey) findSlowAnswers() []Finding {
 		}
 	}
 	if nearLimit {
-		f.Advice, f.Text = false, f.Text+", which is about all that the cell bears"
+		f.Advice, f.Text = false, f.Text+", which is close to the most that the cell tolerates"
 	}
 	switch {
 	case len(starved) > 0:
-		f.Text += ": " + joinNames(starved) + singularOrPlural(starved, " waits", " wait") + " for a processor"
-		f.Cure = "run fewer workers in " + joinNames(starved) + ", or lift the CPU limit. " +
-			"Or run the cell on quiet machines, and let the service Dial it"
+		f.Text += ": " + joinNames(starved) + singularOrPlural(starved, " is", " are") + " short of CPU"
+		f.Cure = "run fewer workers in " + joinNames(starved) + ", or raise the CPU limit. " +
+			"Alternatively, run the cell on separate machines and connect to it with Dial"
 	case len(slowDisks) > 0:
 		f.Text += ": " + joinNames(slowDisks) + singularOrPlural(slowDisks, " has a slow disk", " have slow disks")
 		f.Cure = "give " + joinNames(slowDisks) + singularOrPlural(slowDisks, " a faster disk", " faster disks")
 	case len(s.nodes) < len(s.members):
-		f.Cure = "see whether a member that gave no status is busy or has a slow disk. " +
-			"If the line is long, raise HeartbeatTimeout and SessionLease on all nodes"
+		f.Cure = "check whether a member that did not report its status is overloaded or has a slow disk. " +
+			"If network latency is high, raise HeartbeatTimeout and SessionLease on all nodes"
 	default:
-		f.Text += ", though none is busy or has a slow disk"
-		f.Cure = "see whether machines pause. If the line between them is long, " +
+		f.Text += ", although none is overloaded or has a slow disk"
+		f.Cure = "check whether the machines are being paused. If network latency between them is high, " +
 			"raise HeartbeatTimeout and SessionLease on all nodes"
 	}
 	return []Finding{f}

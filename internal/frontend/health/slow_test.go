@@ -17,15 +17,15 @@ func TestSlowAnswers(t *testing.T) {
 		state      State
 		text, cure string
 	}{
-		{"line", func(*fixture) {}, Healthy, "none is busy or has a slow disk", "raise HeartbeatTimeout"},
+		{"line", func(*fixture) {}, Healthy, "none is overloaded or has a slow disk", "raise HeartbeatTimeout"},
 		{"disk", func(f *fixture) { f.status(1).SlowestWrite = 300 * time.Millisecond }, Healthy, "has a slow disk", "a faster disk"},
-		{"busy", func(f *fixture) { f.status(1).Slow = starved }, Degraded, "waits for a processor", "Dial"},
+		{"busy", func(f *fixture) { f.status(1).Slow = starved }, Degraded, "is short of CPU", "Dial"},
 		{"too busy to elect", func(f *fixture) {
 			for i := range 3 {
 				s := f.status(i)
 				s.Slow, s.Role, s.LeaderID = starved, chubby.RoleCandidate, ""
 			}
-		}, NoLeader, "wait for a processor", "fewer workers"},
+		}, NoLeader, "are short of CPU", "fewer workers"},
 	} {
 		f := healthy(3)
 		f.status(0).Slow = remote
