@@ -101,7 +101,7 @@ func TestLeadershipIsLoggedAndCounted(t *testing.T) {
 
 // A leader whose callback returns ErrStepDown lets the waiting candidate lead, and leads again
 // afterwards.
-func TestStepDown(t *testing.T) {
+func TestErrStepDownLetsWaitingCandidateLead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		node := chubbytest.NewCell(t, 1).Node(0)
@@ -195,7 +195,7 @@ func TestLeaderInfoHasTheSequencer(t *testing.T) {
 
 // An empty LeaderInfo marshals to JSON without an error, because programs also serve LeaderInfo
 // while no leader is elected.
-func TestLeaderInfoOfNobodyIsJSON(t *testing.T) {
+func TestEmptyLeaderInfoMarshalsToJSON(t *testing.T) {
 	if _, err := json.Marshal(chubby.LeaderInfo{}); err != nil {
 		t.Error(err)
 	}

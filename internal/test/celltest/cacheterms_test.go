@@ -33,7 +33,7 @@ func TestDeadCacheDoesNotBlockWritesInShortTerms(t *testing.T) {
 
 // A new Raft leader waits for the rest of an unreachable client's cache lease before it completes a
 // write, so the client never reads the overwritten value.
-func TestInheritedSilenceLeavesNoStaleCache(t *testing.T) {
+func TestLeaderChangeLeavesNoStaleCache(t *testing.T) {
 	t.Parallel()
 	for _, silence := range []time.Duration{0, 400 * time.Millisecond, 900 * time.Millisecond, 1300 * time.Millisecond} {
 		for terms := 1; terms <= 2; terms++ {

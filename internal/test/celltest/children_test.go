@@ -13,7 +13,7 @@ import (
 
 // Children lists a large directory in order, from any starting point and during concurrent changes,
 // on the Raft leader, a follower and a remote client.
-func TestChildren(t *testing.T) {
+func TestChildrenListsInOrderDuringChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
 		const children = 2500 // of three parts

@@ -29,7 +29,7 @@ func wantFree(t *testing.T, cell *chubbytest.Cell, i int, path string) {
 
 // Closing all members at the same moment releases their locks, even if the holder never restarts.
 // Members without a session keep the quorum until the holder's session is closed.
-func TestCloseAllAtOnce(t *testing.T) {
+func TestClosingAllMembersAtOnceReleasesLocks(t *testing.T) {
 	t.Parallel()
 	for holder := range 3 {
 		inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -55,7 +55,7 @@ func TestCloseAllAtOnce(t *testing.T) {
 
 // A node that was closed while the cell had no quorum gets its locks released when it restarts. The
 // lock of a node that crashed stays held until its lease expires.
-func TestCloseWithoutMajority(t *testing.T) {
+func TestCloseWithoutQuorumFreesLockAfterRestart(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		for i, path := range []string{"/closed", "/crashed"} {
@@ -77,7 +77,7 @@ func TestCloseWithoutMajority(t *testing.T) {
 }
 
 // Close on a single follower returns immediately, although other members have open sessions.
-func TestCloseAloneIsQuick(t *testing.T) {
+func TestClosingOneMemberDoesNotWaitForOthers(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		for i := range 3 {

@@ -13,7 +13,7 @@ import (
 
 // Concurrent RemoveMember and AddVoter calls on different members all succeed, even while a new
 // node is being promoted to voter.
-func TestChangesAtOnce(t *testing.T) {
+func TestConcurrentMembershipChangesAllSucceed(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 5, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Index(cell.Leader())
@@ -43,7 +43,7 @@ func TestChangesAtOnce(t *testing.T) {
 
 // RemoveMember, AddVoter and TransferLeadership wait for a pending membership change and then
 // succeed, whether or not they are called on the Raft leader.
-func TestChangeWaitsForItsTurn(t *testing.T) {
+func TestMembershipChangeWaitsForPendingChange(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	for name, change := range map[string]func(ctx context.Context, n *chubby.Node) error{

@@ -53,7 +53,7 @@ func TestClientLeavesMemberThatIsBehind(t *testing.T) {
 
 // A remote client that waits in Lock learns of its grant from another member when its own member
 // falls behind.
-func TestGrantBehindSlowMember(t *testing.T) {
+func TestWaitingLockIsGrantedWhenMemberIsBehind(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Index(cell.Leader())
@@ -159,7 +159,7 @@ func (d dialCount) Dial(ctx context.Context, addr string) (net.Conn, error) {
 
 // After all members restart, each remote client first reconnects to a single member and dials the
 // other members later, so that fewer handshakes delay recovery.
-func TestClientsComeBackByOneMember(t *testing.T) {
+func TestClientsReconnectToOneMemberFirst(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -203,7 +203,7 @@ func TestClientsComeBackByOneMember(t *testing.T) {
 
 // A remote client that has reconnected to only one member dials the other members as soon as that
 // member is unreachable, and keeps its lock.
-func TestOnlyMemberFallsSilent(t *testing.T) {
+func TestClientRedialsWhenItsOnlyMemberFreezes(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		const clients = 20
@@ -255,7 +255,7 @@ func TestOnlyMemberFallsSilent(t *testing.T) {
 
 // A remote client's pending Lock, Watch and ObserveLeader calls keep running and miss nothing when
 // the client fails over to an overloaded member.
-func TestWaitingOutlivesBusyMember(t *testing.T) {
+func TestLockAndWatchSurviveOverloadedMember(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Node(0)
@@ -330,7 +330,7 @@ func TestWaitingOutlivesBusyMember(t *testing.T) {
 // When an overloaded member refuses a returning client that still has a write pending there, the
 // client does not report the executed write as refused. The next write must not get that write's
 // response, or it would be acknowledged but lost.
-func TestRefusedReturnToMember(t *testing.T) {
+func TestRefusedReconnectLosesNoWrite(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		var a, b *front

@@ -12,7 +12,7 @@ import (
 
 // A remote client that dials one DNS name keeps its lock when any member is partitioned,
 // unreachable or replaced, even with a lease of only two seconds.
-func TestDialName(t *testing.T) {
+func TestClientWithOneDNSNameKeepsLockOnFailover(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 
 // A canceled call returns an error that wraps the context's cause, but does not match chubby errors
 // inside that cause, because those describe a different call.
-func TestErrorsCarryTheCause(t *testing.T) {
+func TestErrorsWrapContextCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1)
 		for _, c := range []*chubby.Client{cell.Node(0).Client, cell.Dial()} {
@@ -123,7 +123,7 @@ func TestErrorsMatchOneContextError(t *testing.T) {
 
 // WithLock and Locker.Run return ErrLockLost when the lock is lost and the callback returns only
 // its context's error. Otherwise the caller would mistake the loss for its own shutdown.
-func TestWorkThatLostItsLockSaysSo(t *testing.T) {
+func TestWithLockReportsLostLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1)
 		client := cell.Dial()

@@ -14,7 +14,7 @@ import (
 // Unlock on a follower completes immediately while that follower's earlier writes wait at the Raft
 // leader, for an unreachable caching client or for log space. A write to another key does not wait
 // for the caching client either.
-func TestFollowerDoesNotHoldUpOthers(t *testing.T) {
+func TestBlockedWritesOnFollowerDoNotDelayUnlock(t *testing.T) {
 	t.Parallel()
 	const soon = 100 * time.Millisecond
 	waiting := func(t *testing.T, f *chubby.Node) (wait func()) {
@@ -92,7 +92,7 @@ func TestFollowerDoesNotHoldUpOthers(t *testing.T) {
 
 // Get and Unlock on a follower complete immediately while 800 writes from that follower wait at the
 // Raft leader.
-func TestCrowdBehindFollowerHoldsUpNobody(t *testing.T) {
+func TestManyBlockedWritesDoNotDelayGetOrUnlock(t *testing.T) {
 	t.Parallel()
 	const soon = 100 * time.Millisecond
 	var slow slowSnapshot

@@ -59,7 +59,7 @@ var forAll = chubby.HandleOptions{Write: true, ChangeACL: true}
 
 // Handles create, open, close, delete and lock files and directories according to the ten file
 // system rules of the original ChubbyGo project.
-func TestTenRules(t *testing.T) {
+func TestHandlesFollowChubbyGoFileSystemRules(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
 		ctx := within(t, time.Minute)
@@ -174,7 +174,7 @@ func TestTenRules(t *testing.T) {
 
 // A handle reads and writes its key, and refuses invalid arguments and operations that it was not
 // opened for. Once the key is deleted, calls return ErrNotFound even if the key is created again.
-func TestHandleCalls(t *testing.T) {
+func TestHandleCallsCheckOptionsAndInstance(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
 		ctx := within(t, time.Minute)
@@ -275,7 +275,7 @@ func TestHandleCalls(t *testing.T) {
 
 // Another client can open a handle from its text form, but ParseHandle refuses text that was
 // altered, for example to name another key or other permissions.
-func TestHandleText(t *testing.T) {
+func TestParseHandleAcceptsOnlyGenuineText(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
 		ctx := within(t, time.Minute)
@@ -344,7 +344,7 @@ func TestHandleText(t *testing.T) {
 
 // Poison fails the handle's pending calls with ErrClosed, cancels its lock's context and releases
 // the lock.
-func TestHandlePoison(t *testing.T) {
+func TestHandlePoisonCancelsCallsAndReleasesLock(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
 		ctx := within(t, time.Minute)
@@ -401,7 +401,7 @@ func TestHandlePoison(t *testing.T) {
 
 // After SetSequencer, a handle's calls fail with ErrStaleSequencer once the lock behind that
 // fencing token is released.
-func TestHandleSequencer(t *testing.T) {
+func TestHandleCallsFailWithStaleSequencer(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
 		ctx := within(t, time.Minute)
@@ -456,7 +456,7 @@ func TestHandleSequencer(t *testing.T) {
 
 // A waiting Acquire fails with ErrStaleSequencer if the fencing token given to SetSequencer becomes
 // stale during the wait.
-func TestHandleSequencerWhileWaiting(t *testing.T) {
+func TestWaitingAcquireFailsWithStaleSequencer(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
 		master := mustLock(t, other, dir+"/master")
@@ -498,7 +498,7 @@ func TestHandleSequencerWhileWaiting(t *testing.T) {
 
 // Handle.Events reports changes to the handle's key, and stops with ErrNotFound when the key is
 // deleted.
-func TestHandleEvents(t *testing.T) {
+func TestHandleEventsStopWhenKeyIsDeleted(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
 		ctx := within(t, time.Minute)
@@ -541,7 +541,7 @@ func mustSetClient(t *testing.T, c *chubby.Client, path string) {
 
 // A handle and its lock survive a crash of the Raft leader, but the handle is closed with its
 // session.
-func TestHandleSurvivesLeader(t *testing.T) {
+func TestHandleSurvivesRaftLeaderCrash(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx := within(t, 10*time.Minute)
@@ -602,7 +602,7 @@ func TestHandleSurvivesLeader(t *testing.T) {
 
 // Handle.Close returns ErrUncertain during a partition, and the handle's ephemeral key is deleted
 // after the partition heals.
-func TestHandleUncertain(t *testing.T) {
+func TestUncertainHandleCloseCompletesLater(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Leader()

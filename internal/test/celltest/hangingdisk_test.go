@@ -13,7 +13,7 @@ import (
 
 // When a follower's disk and logger both hang, as with a lost network volume, the node stops, Done
 // is closed and Close returns.
-func TestDoneWithHangingDisk(t *testing.T) {
+func TestDoneAndCloseWorkWhenDiskHangs(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -54,7 +54,7 @@ func TestDoneWithHangingDisk(t *testing.T) {
 }
 
 // Close returns even if the free-space check is blocked on a hung disk that no write has detected.
-func TestCloseWithSilentDisk(t *testing.T) {
+func TestCloseReturnsWhenFreeSpaceCheckHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		hanging, answers := make(chan struct{}), make(chan struct{})

@@ -88,7 +88,7 @@ func TestElectionsRenewNoLease(t *testing.T) {
 
 // A dead holder's lock is released within 20 s, although one of three members is down and repeated
 // pauses of another member cause elections.
-func TestLockMovesBesideDeadMemberAndPauses(t *testing.T) {
+func TestDeadHolderLockExpiresWithUnstableQuorum(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
@@ -108,7 +108,7 @@ func TestLockMovesBesideDeadMemberAndPauses(t *testing.T) {
 
 // EndSession expires a live holder's session although the Raft leader keeps changing and the holder
 // asks each new leader for a renewal.
-func TestEvictionEndsDespiteElections(t *testing.T) {
+func TestEndSessionCompletesDespiteElections(t *testing.T) {
 	t.Parallel()
 	for name, elect := range elections {
 		t.Run(name, func(t *testing.T) {
