@@ -55,23 +55,40 @@ func (f *fleet) checkZoneVotes() error {
 	return nil
 }
 
-// loseEachZone takes one zone after the other from a settled cell. Each time the cell must keep its
-// contents and take writes, and the service must get a leader in another zone.
+// loseEachZone takes one zone after the other from a settled cell.
 func (f *fleet) loseEachZone() {
 	for _, zone := range shuffled(f.rng, []int{0, 1, 2}) {
-		f.heal()
-		time.Sleep(20 * f.slowestHeartbeat()) // as long as Options.Zone says that votes may move
-		lost := slices.DeleteFunc(f.replicas(), func(r *replica) bool { return r.zone != zone })
-		f.logf("zone %d is lost: %v; the votes are %v", zone, lost, f.countZoneVotes())
-		f.countEvent("zone lost")
-		if oneIn(f.rng, 2) {
-			f.stopAll(lost, pick(f.rng, killed, powerCut))
-			f.checkSurvivors(lost)
-			f.startAll(lost)
-		} else {
-			f.cutOff(lost, func() { f.checkSurvivors(lost) })
-		}
+		f.loseZone(zone)
 	}
+}
+
+// loseStrongestZone takes the zone with the most votes from a cell that spreads its votes. Every such
+// fleet ends with this, so the check meets all the placements that the steps leave behind.
+func (f *fleet) loseStrongestZone() {
+	if !spreadsVotes(f) {
+		return
+	}
+	f.step = "strongest zone lost"
+	f.logf("STEP %s", f.step)
+	votes := f.countZoneVotes()
+	f.loseZone(slices.MaxFunc(shuffled(f.rng, []int{0, 1, 2}), func(a, b int) int { return votes[a] - votes[b] }))
+}
+
+// loseZone lets a healthy cell settle, takes a zone away, and brings it back. The cell must keep its
+// contents and take writes meanwhile, and the service must get a leader in another zone.
+func (f *fleet) loseZone(zone int) {
+	time.Sleep(20 * f.slowestHeartbeat()) // as long as Options.Zone says that votes may move
+	lost := slices.DeleteFunc(f.replicas(), func(r *replica) bool { return r.zone != zone })
+	f.logf("zone %d is lost: %v; the votes are %v", zone, lost, f.countZoneVotes())
+	f.countEvent("zone lost")
+	if oneIn(f.rng, 2) {
+		f.cutOff(lost, func() { f.checkSurvivors(lost) })
+		return
+	}
+	f.stopAll(lost, pick(f.rng, killed, powerCut))
+	f.checkSurvivors(lost)
+	f.startAll(lost)
+	f.heal()
 }
 
 // checkSurvivors fails the test unless the cell and the service work without the lost replicas.
