@@ -25,7 +25,8 @@ func TestBootClockSeesSleep(t *testing.T) {
 	for _, d := range []time.Duration{2 * time.Millisecond, time.Second, time.Hour} {
 		slept += d
 		c.day = c.day.Add(-d)
-		if got := c.Boot() - readBoot(); got < slept-time.Millisecond {
+		before := readBoot() // first, so that a pause between the two readings cannot fail the test
+		if got := c.Boot() - before; got < slept-time.Millisecond {
 			t.Errorf("after a sleep of %v the clock is ahead by %v, want %v", d, got, slept)
 		}
 	}
