@@ -10,7 +10,7 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// pastText gives what happened without its times.
+// pastText formats past events as text, without their times.
 func pastText(past []chubby.PastEvent) string {
 	var b strings.Builder
 	for _, e := range past {
@@ -19,8 +19,8 @@ func pastText(past []chubby.PastEvent) string {
 	return b.String()
 }
 
-// A holder of a lock dies while another waits. Each node tells how long that took, who leads now
-// and who did, and the cell leader who was silent and what was written.
+// After a lock holder crashes, Overview lists its expired session and the new election winner, and
+// Status lists unreachable members, Raft leader changes and recent writes.
 func TestLastHour(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -121,7 +121,7 @@ func sameLines(a, b string) bool {
 	return len(a) == len(b)
 }
 
-// The last hour names an election only if everybody could read its path all the time.
+// Overview's history names an election only if every client could read its path the whole time.
 func TestLastHourKeepsNamesHidden(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("/0123456789", 20) + "/board"

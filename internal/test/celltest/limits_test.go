@@ -12,9 +12,9 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// A member was restarted with a smaller Limits.PathBytes, and a dialled client that is home there
-// has a lock, or waits for one, whose path is longer. What was begun under the old limits can be
-// given up under the new ones, or the lock stays shut.
+// A remote client can still unlock, or cancel a waiting Lock, after its member restarts with a
+// Limits.PathBytes that is too small for the lock's path. Otherwise the lock would stay held
+// forever.
 func TestGivingUpUnderSmallerLimits(t *testing.T) {
 	t.Parallel()
 	path := strings.Repeat("/"+strings.Repeat("x", 99), 3)

@@ -14,9 +14,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// reading has nodes read one file on and on, each time with so short a timeout that only memory can
-// answer, and fails if one of them shows what was before a write that had been acknowledged when it
-// was asked.
+// reading reads one key in a loop on several nodes, and fails the test if a read misses a write
+// that was acknowledged earlier. The timeout is so short that only the cache can respond.
 type reading struct {
 	t     *testing.T
 	acked atomic.Int64
@@ -50,9 +49,9 @@ func (r *reading) write(n *chubby.Node, value int64) {
 	r.acked.Store(value)
 }
 
-// Whoever is cut off reads from memory no longer than until somebody else can have written. The
-// others are quick to elect: by their heartbeat they would have a new leader long before the old
-// one's lease is over. Clocks run as differently as they may.
+// A partitioned Raft leader and its follower stop serving cached reads before a new Raft leader
+// acknowledges a write. The other members have a short election timeout, and the clocks drift as
+// much as is allowed.
 func TestLocalReadsEnd(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -138,8 +137,9 @@ func TestLocalReadsEnd(t *testing.T) {
 	}
 }
 
-// The only voter of a cell elects itself as soon as it is started again. A member that has no vote
-// may still read by the lease of its last term.
+// A partitioned nonvoter serves no stale cached read when the cell's only voter restarts and
+// writes. The voter elects itself at once, while the nonvoter still has a read lease from the
+// previous term.
 func TestLocalReadsBesideOneVoter(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
@@ -176,7 +176,8 @@ func TestLocalReadsBesideOneVoter(t *testing.T) {
 	}, local)
 }
 
-// The same voter has removed the member a moment ago, which does not know it.
+// A partitioned nonvoter that does not know of its removal serves no stale cached read when the
+// cell's only voter restarts and writes.
 func TestLocalReadsAfterRemoval(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {

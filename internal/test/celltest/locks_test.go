@@ -25,8 +25,7 @@ func locksOf(t *testing.T, c *chubby.Client, prefix string) (paths []string) {
 	return paths
 }
 
-// Goal: Locks gives each lock that is held or awaited at and below its prefix once, in order, in
-// however many parts.
+// Locks yields each held lock at or below a prefix once and in order, even across several pages.
 func TestLocks(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -72,8 +71,8 @@ func TestLocks(t *testing.T) {
 	})
 }
 
-// Goal: who waits can say how many are ahead, who holds the lock, and for how long; a member that
-// has just started says that it may be longer, and never that it is shorter.
+// LockInfo tells a waiter how many waiters are ahead and how long the lock has been held. A
+// restarted member that does not know the full time marks it as a lower bound.
 func TestLockInfoTells(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -130,7 +129,7 @@ func TestLockInfoTells(t *testing.T) {
 	}, calm)
 }
 
-// Lists keep locks out of Locks that the caller may not read.
+// Locks omits the locks that an ACL forbids the caller to read, and LockInfo refuses them.
 func TestLocksOfOthers(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {

@@ -14,8 +14,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// loopback is TCP for one node, whose listener is open already, with a name for the addresses of
-// all.
+// loopback is a TCP network for one node. Its listener is already open, and every DNS name resolves
+// to the addresses of all nodes.
 type loopback struct {
 	transport.TCP
 	own net.Listener
@@ -54,7 +54,8 @@ func listenAt(t *testing.T, hosts ...string) (list []net.Listener) {
 	return nil
 }
 
-// Three nodes behind one name elect a leader over TCP, with a secret.
+// Three nodes that share one DNS name and a secret bootstrap over real TCP, and elect an
+// application leader.
 func TestNameTCP(t *testing.T) {
 	t.Parallel()
 	hosts := hook.Hosts{"127.0.0.2", "127.0.0.3", "127.0.0.4"}
@@ -95,7 +96,7 @@ func TestNameTCP(t *testing.T) {
 	wg.Wait()
 }
 
-// wildcard says that it listens at all addresses of this machine. It does at one.
+// wildcard is a listener on one address that claims to listen on all addresses.
 type wildcard struct {
 	net.Listener
 	port string
@@ -103,8 +104,8 @@ type wildcard struct {
 
 func (w wildcard) Addr() net.Addr { return memnet.Addr("[::]:" + w.port) }
 
-// A node that was told neither its name nor its address finds both: what the name leads to, and
-// itself there.
+// A node without ID or Advertise takes the host name as its ID, and finds its own address through
+// the DNS name in Join.
 func TestFindsItselfTCP(t *testing.T) {
 	t.Parallel()
 	host, err := os.Hostname()

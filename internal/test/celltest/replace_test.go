@@ -15,9 +15,8 @@ import (
 	"github.com/chubbygo/chubby/internal/frontend/health"
 )
 
-// Machines are replaced one after the other with empty disks, each as soon as the last one is ready
-// and the verdict is HEALTHY. In the end all three are new, and the cell has never lost its
-// majority.
+// A cell keeps its quorum while all three machines are replaced with empty disks, each as soon as
+// the previous one is ready and the cell is HEALTHY.
 func TestReplacingMachinesOneByOne(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -57,8 +56,8 @@ func TestReplacingMachinesOneByOne(t *testing.T) {
 	})
 }
 
-// While a machine is being replaced, from the moment at which its new disk asks to the one at which
-// it votes, nobody's verdict is HEALTHY.
+// The health verdict is never HEALTHY between the start of an empty replacement node and the moment
+// it gets its vote.
 func TestReplacementIsNotHealthy(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -87,8 +86,8 @@ func TestReplacementIsNotHealthy(t *testing.T) {
 	})
 }
 
-// A dialled Client replaces a member that lost its disk. It is told at once what is waited for, a
-// new cell leader is asked again, and who gives up hears what was lacking.
+// A remote client's ReplaceMember reports progress at once, names the missing step if it times out,
+// and survives a change of Raft leader.
 func TestDialledReplaceMember(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -135,8 +134,7 @@ func TestDialledReplaceMember(t *testing.T) {
 	})
 }
 
-// Several people want a lost member to be replaced, and the fresh node asks by itself. One of them
-// has the old disk removed, and that is what all others wanted, too.
+// Concurrent ReplaceMember calls for the same lost member all succeed.
 func TestReplaceMemberTwice(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

@@ -13,8 +13,9 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// replicaSet is a cell without disks whose replicas find each other by one name. Its AutoReplace is
-// the default, so a trial takes 10 s and a dead member is listed for 30 s.
+// replicaSet is a cell without disks whose replicas find each other by one DNS name. With the
+// default AutoReplace, a new replica's trial period before it may vote is 10 s, and a dead member
+// stays listed for 30 s.
 type replicaSet struct {
 	t       *testing.T
 	net     *memnet.Net
@@ -35,7 +36,8 @@ func newReplicaSet(t *testing.T, expect int, options ...func(*chubby.Options)) *
 	return &replicaSet{t: t, net: memnet.New(), expect: expect, options: options}
 }
 
-// runReplicas founds a cell of n replicas with the file /kept. Later replicas have a trial.
+// runReplicas bootstraps a cell of n replicas with the key /kept. Later replicas have a trial
+// period.
 func runReplicas(t *testing.T, n int, options ...func(*chubby.Options)) (*replicaSet, []replicaProcess) {
 	t.Helper()
 	s := newReplicaSet(t, min(n, 7), options...)
@@ -93,7 +95,7 @@ func (p replicaProcess) crash() {
 	_ = p.Close()
 }
 
-// lose ends replicas together with their machines: nothing answers at their addresses.
+// lose crashes replicas together with their machines, so that nothing responds at their addresses.
 func (s *replicaSet) lose(lost ...replicaProcess) {
 	for _, p := range lost {
 		for _, host := range s.hosts {
@@ -147,14 +149,15 @@ func (p replicaProcess) voters() (ids []string) {
 	return ids
 }
 
-// leaderFirst sorts the cell leader to the front.
+// leaderFirst moves the Raft leader to the front of the list.
 func leaderFirst(list []replicaProcess) []replicaProcess {
 	i := slices.IndexFunc(list, func(p replicaProcess) bool { return p.Status().Role == chubby.RoleLeader })
 	list[0], list[i] = list[i], list[0]
 	return list
 }
 
-// Three replicas of a version that crashes start beside three healthy ones, and die after 5 s.
+// A cell of three keeps its quorum when three new replicas crash 5 s after they start, because only
+// one of them got a vote.
 func TestCrashingVersionGetsNoMajority(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -171,7 +174,8 @@ func TestCrashingVersionGetsNoMajority(t *testing.T) {
 	})
 }
 
-// A trial lasts 10 s from the start of the process, also across elections and beside seven voters.
+// A new replica becomes ready after a trial period of 10 s, even if the Raft leader changes or the
+// cell already has seven voters.
 func TestTrialEnds(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -194,8 +198,8 @@ func TestTrialEnds(t *testing.T) {
 	}
 }
 
-// WaitReady gets the vote within the time that its caller allows, also if that is less than a
-// trial.
+// WaitReady shortens a new replica's trial period so that the replica votes before the caller's
+// deadline. Polling with very short deadlines does not shorten it.
 func TestWaitReadyShortensTheTrial(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -222,7 +226,8 @@ func TestWaitReadyShortensTheTrial(t *testing.T) {
 	})
 }
 
-// Each of the first three replicas is lost 4 s after the one before it, and replaced.
+// An unreachable voter loses its vote to a new replica within 4 s, so the cell keeps its data while
+// all three original replicas are lost in turn.
 func TestSilentVoterGivesWay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -242,8 +247,8 @@ func TestSilentVoterGivesWay(t *testing.T) {
 	})
 }
 
-// A voter that was cut off gets its vote back, also from another cell leader, and also if it has a
-// disk and no Expect. A member that joined as a nonvoter gets none.
+// A voter that lost its vote in a partition gets it back, even under a new Raft leader and even if
+// it has a disk and no Expect. A member that joined as a nonvoter gets no vote.
 func TestDemotedVoterVotesAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -271,7 +276,8 @@ func TestDemotedVoterVotesAgain(t *testing.T) {
 	})
 }
 
-// All voters are closed at once, and so is the first nonvoter. The nonvoters that stay carry on.
+// When all voters and one nonvoter close at once, the remaining nonvoters get the votes and keep
+// the data.
 func TestVotersLeaveToAnHeir(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -287,7 +293,8 @@ func TestVotersLeaveToAnHeir(t *testing.T) {
 	})
 }
 
-// One of three is lost, and another is closed a moment later. The third keeps the contents.
+// The last of three replicas keeps the data when one replica is lost and another closes right
+// afterwards.
 func TestCloseBesideASilentVoter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -299,7 +306,7 @@ func TestCloseBesideASilentVoter(t *testing.T) {
 	})
 }
 
-// A new replica gets the address of one that was killed.
+// A new replica that starts at a crashed replica's address replaces that member within 5 s.
 func TestReplicaAtTheAddressOfADeadOne(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// The program around a node takes each file descriptor that becomes free. Snapshots fail, and the
-// node lives on. The test runs in a process of its own, because the limit holds for all of it.
+// A node keeps running when its program uses up all file descriptors, and takes snapshots again
+// afterwards. The test runs in a child process, because the limit applies to the whole process.
 func TestNodeOutlivesALackOfDescriptors(t *testing.T) {
 	skipIfShort(t)
 	if os.Getenv(fewDescriptors) == "" {
@@ -51,8 +51,8 @@ func TestNodeOutlivesALackOfDescriptors(t *testing.T) {
 	}
 }
 
-// takeDescriptors takes all file descriptors but a few. Once somebody uses these, it also takes
-// each one that becomes free.
+// takeDescriptors uses up all but a few file descriptors. Once those are in use too, it takes every
+// descriptor that becomes free.
 func takeDescriptors(ctx context.Context, few int) (release func()) {
 	var files []*os.File
 	take := func() bool {

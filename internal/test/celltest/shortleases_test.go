@@ -81,8 +81,8 @@ func wantLocksKept(t *testing.T, locks []*chubby.Lock) {
 	}
 }
 
-// After an outage of the whole network, remote holders with a lease of 2 s reconnect in time to keep
-// their locks, although one member is still useless.
+// After an outage of the whole network, remote holders with a lease of 2 s reconnect in time to
+// keep their locks, although one member is still unavailable.
 func TestShortLeaseHolderReconnectsInTime(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
@@ -115,8 +115,8 @@ func TestShortLeaseHolderReconnectsInTime(t *testing.T) {
 	}
 }
 
-// Holders with a lease of 1 s keep their locks through a series of outages in which the leader stays
-// in office.
+// Holders with a lease of 1 s keep their locks through a series of outages that are too short to
+// depose the Raft leader.
 func TestShortLeasesSurviveRepeatedOutages(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

@@ -12,7 +12,7 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// hungLog is a program's handler that does not return before release.
+// hungLog is a log handler that blocks until release is closed.
 type hungLog struct {
 	once    *sync.Once
 	release chan struct{}
@@ -29,8 +29,8 @@ func (l hungLog) Handle(context.Context, slog.Record) error {
 	return nil
 }
 
-// A client is cut off from the cell while its program's logger hangs. Before somebody else gets its
-// lock, the function that holds it has been told.
+// A partitioned client cancels its WithLock function before another client gets the lock, even if
+// the client's logger hangs.
 func TestHolderIsToldThoughLoggerHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -66,7 +66,7 @@ func TestHolderIsToldThoughLoggerHangs(t *testing.T) {
 	})
 }
 
-// A cell elects leaders, answers, and stops in good order while the loggers of all its nodes hang.
+// A cell elects Raft leaders, accepts writes and closes a node while the loggers of all nodes hang.
 func TestCellWorksThoughLoggersHang(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -11,7 +11,7 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// slowNames is a network whose name service takes 5 s for an answer while slow is set.
+// slowNames is a network whose DNS lookups take 5 s while slow is set.
 type slowNames struct {
 	chubby.Network
 	slow *atomic.Bool
@@ -24,8 +24,8 @@ func (n slowNames) LookupHost(ctx context.Context, host string) (hook.Hosts, err
 	return hook.Hosts{host}, ctx.Err()
 }
 
-// The line between two members breaks while the name service is slow. They reach each other through
-// the third, without a further lookup for each part of the way.
+// Two members whose connection breaks while DNS is slow reach each other through the third member,
+// without a lookup for each hop.
 func TestRelayDoesNotWaitForNames(t *testing.T) {
 	t.Parallel()
 	var slow atomic.Bool
@@ -46,8 +46,8 @@ func TestRelayDoesNotWaitForNames(t *testing.T) {
 	}, func(o *chubby.Options) { o.Network = slowNames{o.Network, &slow} })
 }
 
-// The cell leader dies while the name service is slow, and the streams between the others have
-// broken. They go on at once, at the addresses at which they reached each other before.
+// When the Raft leader crashes while DNS is slow, the other members reconnect at their last known
+// addresses and accept writes within 2 s.
 func TestFailoverDoesNotWaitForNames(t *testing.T) {
 	t.Parallel()
 	var slow atomic.Bool

@@ -9,7 +9,7 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// splitByRole returns the cell leader, and the other replicas.
+// splitByRole returns the Raft leader and the other replicas.
 func splitByRole(t *testing.T, all []replicaProcess) (leader replicaProcess, others []replicaProcess) {
 	t.Helper()
 	for _, p := range all {
@@ -25,8 +25,8 @@ func splitByRole(t *testing.T, all []replicaProcess) (leader replicaProcess, oth
 	return leader, others
 }
 
-// The leader stops counting a crashed voter soon, also if a new process answers at its address. It
-// keeps counting a voter whose connections were only reset.
+// Status.Tolerated drops soon after a voter crashes, even if a new process responds at its address.
+// A connection reset alone does not lower it.
 func TestToleratedAfterBrokenConnection(t *testing.T) {
 	const lag = 101 * time.Millisecond // just over half of the default HeartbeatTimeout
 	for _, event := range []string{"crash", "crash and restart", "reset"} {
@@ -55,7 +55,8 @@ func TestToleratedAfterBrokenConnection(t *testing.T) {
 	}
 }
 
-// A new cell leader does not count a voter that fell silent before the election.
+// A new Raft leader's Status.Tolerated excludes a voter that became unreachable before the
+// election.
 func TestToleratedAfterElection(t *testing.T) {
 	inBubble(t, 5, func(t *testing.T, cell *chubbytest.Cell) {
 		old := cell.Index(cell.Leader())
@@ -73,8 +74,8 @@ func TestToleratedAfterElection(t *testing.T) {
 	}, calm)
 }
 
-// A rolling update drops the witness of a pair without disks while one old replica is silent. The
-// other old replica is closed, and the new one, which has no register, keeps the contents.
+// A pair without disks keeps its data through a rolling update that removes the witness while one
+// old replica is unreachable.
 func TestWitnessDroppedBesideSilentReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &register{takes: 5 * time.Millisecond}

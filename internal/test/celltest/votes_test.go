@@ -20,7 +20,8 @@ func hasVote(seenBy *chubby.Node, i int) bool {
 	})
 }
 
-// awaitTrue polls a condition, so often that no message passes between two looks.
+// awaitTrue polls a condition every 2 ms, which is less than the message delay in the tests that
+// depend on it.
 func awaitTrue(t *testing.T, most time.Duration, what string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(most); !ok(); time.Sleep(2 * time.Millisecond) {
@@ -30,8 +31,8 @@ func awaitTrue(t *testing.T, most time.Duration, what string, ok func() bool) {
 	}
 }
 
-// Replica i is in zone i%3, and the zones have 3, 2 and 2 votes. One zone is cut off for a while.
-// Afterwards the same replicas vote as before, also if a substitute leads the cell by then.
+// Replicas of a zone that was partitioned get their votes back from their substitutes, even if a
+// substitute has become the Raft leader. Replica i is in zone i%3.
 func TestZoneGetsItsVotesBack(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -55,8 +56,8 @@ func TestZoneGetsItsVotesBack(t *testing.T) {
 	}, expectThree)
 }
 
-// The cell leader takes the vote of one of four members, and reaches only that member just then.
-// Then the leader dies. The other three elect a leader.
+// Three of four members elect a new Raft leader when the old leader crashes after replicating a
+// demotion or removal only to the affected member.
 func TestOnlyTheDemotedMemberIsReached(t *testing.T) {
 	t.Parallel()
 	check := func(t *testing.T, cell *chubbytest.Cell, leader int) {
@@ -98,8 +99,8 @@ func TestOnlyTheDemotedMemberIsReached(t *testing.T) {
 	})
 }
 
-// The cell leader gives a new member its vote while both are cut off from the others, so the next
-// leader overwrites the change. Nobody is told that the member votes, and the member asks again.
+// A new member whose promotion to voter was not committed does not report ready, and asks again
+// after the next Raft leader has overwritten the promotion.
 func TestUncommittedVoteIsAskedForAgain(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

@@ -17,8 +17,8 @@ func hasVoters(want int) func(chubby.Status) bool {
 	}
 }
 
-// A third node has just got its vote, and the witness still has its own. Any one node may fail,
-// also if the third node has more of the log than the old follower.
+// A pair with a witness survives the crash of any node just after a third node gets its vote, even
+// if the third node has a longer log than the old follower.
 func TestWitnessWhileCellGrows(t *testing.T) {
 	t.Parallel()
 	for _, lost := range []string{"leader", "follower", "new node", "leader, ahead of the follower"} {
@@ -46,7 +46,8 @@ func TestWitnessWhileCellGrows(t *testing.T) {
 	}
 }
 
-// A machine is swapped. The cell leader dies at the moment at which the old node has been removed.
+// When one node of a pair with a witness is swapped, the new node accepts writes even if the Raft
+// leader crashes right after removing the old node.
 func TestWitnessWhileNodeMoves(t *testing.T) {
 	t.Parallel()
 	for _, pause := range []time.Duration{0, time.Second} {
@@ -63,7 +64,8 @@ func TestWitnessWhileNodeMoves(t *testing.T) {
 	}
 }
 
-// With AutoReplace a spare takes the place of a dead node, which is removed. The witness stays.
+// A pair keeps its witness when AutoReplace replaces a dead node with a spare, so the spare
+// survives the Raft leader's crash.
 func TestWitnessWithSpare(t *testing.T) {
 	t.Parallel()
 	for at := time.Duration(0); at < 200*time.Millisecond; at += 70 * time.Millisecond {
@@ -80,8 +82,8 @@ func TestWitnessWithSpare(t *testing.T) {
 	}
 }
 
-// A witness that no node has in its settings loses its vote. So three nodes outlive the loss of
-// one.
+// A witness loses its vote once no node has it in its options, so the cell survives a crash after
+// growing to three nodes.
 func TestWitnessDropped(t *testing.T) {
 	t.Parallel()
 	dropped := false
@@ -102,8 +104,8 @@ func TestWitnessDropped(t *testing.T) {
 	})
 }
 
-// A third node without the register joins a pair. Status says that it is ready only when the
-// witness has lost its vote, which would be a fourth one that the node cannot get.
+// A third node without access to the witness reports ready only after the witness has lost its
+// vote, because that node could never get the witness's vote.
 func TestWitnessGoesBeforeThirdNodeIsReady(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
@@ -117,8 +119,8 @@ func TestWitnessGoesBeforeThirdNodeIsReady(t *testing.T) {
 	})
 }
 
-// A third node gets its vote while the leader is alone with the witness. It is ready only when the
-// leader may go, which the witness, as a fourth voter that names only the leader, would prevent.
+// A third node that joins while the witness names only the Raft leader reports ready only when the
+// cell can survive that leader's crash.
 func TestWitnessAloneKeepsThirdNodeUnready(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
@@ -135,8 +137,8 @@ func TestWitnessAloneKeepsThirdNodeUnready(t *testing.T) {
 	})
 }
 
-// The leader has stopped being alone, but the register has refused that write and still names only
-// the leader. A third node must not be ready while this witness is a fourth voter.
+// A third node reports ready only when the cell can survive the Raft leader's crash, even if the
+// witness rejects writes and still names only that leader.
 func TestWitnessOutOfDateKeepsThirdNodeUnready(t *testing.T) {
 	for at := time.Duration(0); at < 200*time.Millisecond; at += 70 * time.Millisecond {
 		inPair(t, func(t *testing.T, p testPair) {
@@ -159,7 +161,8 @@ func TestWitnessOutOfDateKeepsThirdNodeUnready(t *testing.T) {
 	}
 }
 
-// Two replicas without disks are both restarted, and found a new cell. It takes the register over.
+// Two replicas without disks that both restart bootstrap a new cell, which takes over the witness
+// and survives a crash.
 func TestWitnessAfterDisklessRestart(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
@@ -175,8 +178,8 @@ func TestWitnessAfterDisklessRestart(t *testing.T) {
 	})
 }
 
-// The line to a replica flaps, so the leader trusts that replica later each time. Then the replica
-// is lost. Its replacement is trusted at once.
+// In a pair with a witness, a replacement replica counts toward fault tolerance within seconds,
+// even if a flapping connection had made the Raft leader slow to count its predecessor.
 func TestWitnessTrustsReplacementAtOnce(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {

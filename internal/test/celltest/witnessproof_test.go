@@ -54,8 +54,8 @@ func (s *oddStore) newPair(t *testing.T) *chubbytest.Cell {
 	return chubbytest.NewCell(t, 2, func(o *chubby.Options) { o.Witness = s })
 }
 
-// judgeStore waits until the witness has a vote, at most for a minute. It returns the cell leader's
-// last word on the witness.
+// judgeStore waits up to a minute for the witness to get its vote, and returns the Raft leader's
+// last status of the witness.
 func judgeStore(cell *chubbytest.Cell) (w chubby.WitnessStatus) {
 	for end := time.Now().Add(time.Minute); !w.Votes && time.Now().Before(end); time.Sleep(time.Second) {
 		w = cell.Leader().Status().Witness
@@ -70,8 +70,8 @@ func wantRefused(t *testing.T, w chubby.WitnessStatus) {
 	}
 }
 
-// A store compares, and replaces a moment later. Only the first race shows that. The other node
-// does not trust the store either, until the node that saw the race is started again.
+// Both nodes refuse a witness store whose compare-and-swap was once seen not to be atomic, until
+// the node that saw it restarts.
 func TestStoreThatFailedTheProofStaysRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -98,7 +98,7 @@ func TestStoreThatFailedTheProofStaysRefused(t *testing.T) {
 	})
 }
 
-// A store takes one write a second. It gets the vote only if it also compares versions.
+// A witness store that allows one write a second gets a vote only if it also compares versions.
 func TestThrottledStoreIsProved(t *testing.T) {
 	t.Parallel()
 	for _, compares := range []bool{false, true} {
@@ -126,7 +126,7 @@ func TestThrottledStoreIsProved(t *testing.T) {
 	}
 }
 
-// A sound store locks the object for a write. A writer that finds it locked tries again after 2 s.
+// A correct witness store gets its vote even if conflicting writes take 2 s to fail.
 func TestStoreWithSlowConflictsGetsItsVote(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// gatedRegister is a register whose requests pass a gate first. The gate's error is the answer.
+// gatedRegister is a register whose requests first call a gate function, and fail with its error.
 type gatedRegister struct {
 	register
 	gate atomic.Pointer[func(ctx context.Context, node string, writes bool) error]
@@ -26,7 +26,7 @@ func (g *gatedRegister) setGate(gate func(ctx context.Context, node string, writ
 
 func (g *gatedRegister) option(o *chubby.Options) { o.Witness = registerLine{g, o.ID} }
 
-// registerLine is the way of one node to a gatedRegister.
+// registerLine is one node's connection to a gatedRegister.
 type registerLine struct {
 	to   *gatedRegister
 	node string
@@ -60,8 +60,8 @@ type testPair struct {
 	lead, other int
 }
 
-// inPair runs f when either node may fail. All nodes are crashed afterwards, so the cell may stand
-// still.
+// inPair runs f on two nodes and a witness, once the cell tolerates a failure. It crashes all nodes
+// afterwards, so f may leave the cell unavailable.
 func inPair(t *testing.T, f func(t *testing.T, p testPair), opts ...func(*chubby.Options)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -106,8 +106,8 @@ func awaitTolerance(t *testing.T, leader *chubby.Node, timeout time.Duration) {
 	awaitStatus(t, leader, timeout, "one node may fail", func(s chubby.Status) bool { return s.Tolerated == 1 })
 }
 
-// Each way of saying "the other node may go" is taken at its word, at the very moment: in a new
-// cell, after a restart, and after a partition.
+// A pair with a witness survives the Raft leader's crash at the moment WaitReady, Status.Ready or
+// Status.Tolerated says that it can: in a new cell, after a restart and after partitions.
 func TestWitnessReadyIsTrue(t *testing.T) {
 	t.Parallel()
 	promises := map[string]func(t *testing.T, p testPair){
@@ -159,8 +159,8 @@ func TestWitnessReadyIsTrue(t *testing.T) {
 	}
 }
 
-// After a slow answer a node waits long for the other one, which may be less patient and go on alone.
-// So neither node says that it is ready while it waits.
+// Neither node of a pair reports ready while it waits longer than usual for a slow peer, because
+// that peer may already have continued alone with the witness.
 func TestWitnessPatientNodesAreNotReady(t *testing.T) {
 	t.Parallel()
 	const heartbeat = 200 * time.Millisecond
@@ -183,7 +183,7 @@ func TestWitnessPatientNodesAreNotReady(t *testing.T) {
 	}, func(o *chubby.Options) { o.HeartbeatTimeout = heartbeat })
 }
 
-// An outage of the store takes no node out of service, and keeps none from starting.
+// Both nodes stay ready during a witness outage, and a node that restarts becomes ready again.
 func TestWitnessOutageLeavesNodesReady(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
@@ -199,7 +199,8 @@ func TestWitnessOutageLeavesNodesReady(t *testing.T) {
 	}, slowHeartbeat)
 }
 
-// A rolling update that adds the witness gets past its first node.
+// A rolling update can add a witness to a pair: each restarted node becomes ready, and the pair
+// then survives a crash.
 func TestWitnessIsAddedNodeByNode(t *testing.T) {
 	t.Parallel()
 	store, updated := new(gatedRegister), make(map[string]bool)
@@ -219,8 +220,8 @@ func TestWitnessIsAddedNodeByNode(t *testing.T) {
 	})
 }
 
-// A node that may read the register and not write it says so before it has to take over: at its
-// start, and when it loses the right later.
+// A node that can read but not write the witness reports this before a failover needs it, both at
+// startup and when it loses the permission later.
 func TestWitnessReadOnly(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -254,8 +255,8 @@ func TestWitnessReadOnly(t *testing.T) {
 	}
 }
 
-// A node with a slower disk becomes a holder again under load: if it keeps pace a little behind,
-// and if the leader alone writes faster than it can follow.
+// A pair with a witness tolerates a failure again after a node with a slow disk returns under load,
+// even if the Raft leader alone writes faster than that node can follow.
 func TestWitnessSlowerNode(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ disk, pause time.Duration }{
@@ -281,7 +282,8 @@ func TestWitnessSlowerNode(t *testing.T) {
 	}
 }
 
-// Restarts that are more than a minute apart are no flapping: the node counts again at once.
+// A pair with a witness tolerates a failure again within 5 s of each restart, if the restarts are
+// more than a minute apart.
 func TestWitnessRareRestarts(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// Both nodes tell who has everything, and since when. One that returns alone says which disk must
-// not be thrown away.
+// Status and metrics show which nodes of a pair have the newest writes, and since when. A stale
+// node that restarts alone names the node that must be started.
 func TestWitnessStatus(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -58,7 +58,8 @@ func TestWitnessStatus(t *testing.T) {
 	})
 }
 
-// A node that was started without the register says so, on its own page and by its settings.
+// A node of a pair that restarts without the Witness option reports this in its Status, and says
+// how to fix it.
 func TestWitnessForgotten(t *testing.T) {
 	t.Parallel()
 	r, forgets := &register{}, false
@@ -85,8 +86,8 @@ func TestWitnessForgotten(t *testing.T) {
 	})
 }
 
-// A register that is away for an hour while both nodes live is worth a line on each, and nothing
-// else happens.
+// Each node logs one line for an hour-long witness outage, and one line when the witness responds
+// again.
 func TestLogOfAnHourWithoutRegister(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -109,8 +110,8 @@ func TestLogOfAnHourWithoutRegister(t *testing.T) {
 	}, logs.options, func(o *chubby.Options) { o.HeartbeatTimeout, o.SessionLease = 20*time.Second, 10*time.Minute })
 }
 
-// Who goes on alone is told once, and that both have everything. A register that was set back is an
-// error.
+// The Raft leader of a pair logs once that it continues alone and once that its peer has caught up.
+// It logs a rolled-back witness as an error.
 func TestLogOfWitness(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -154,7 +155,7 @@ func TestLogOfWitness(t *testing.T) {
 	}, logs.options)
 }
 
-// One of two nodes is lost, and clients that come then find the other.
+// A new remote client can connect and write while either node of a pair with a witness is down.
 func TestWitnessDial(t *testing.T) {
 	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}

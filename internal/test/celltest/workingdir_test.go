@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// A program opens a node with a relative Dir and then changes its working directory, as daemons do.
-// The node goes on where it was, also with files that it has to open again after a fault.
+// A node with a relative Dir keeps using the same directory after the program changes its working
+// directory, even when it reopens files after a fault.
 func TestChangedWorkingDirectory(t *testing.T) {
 	home := t.TempDir()
 	t.Chdir(home)

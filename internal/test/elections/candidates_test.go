@@ -31,6 +31,8 @@ func (s *stage) wantCandidates(want string) {
 	}
 }
 
+// Candidates lists the leader first, then standbys by priority and newest first, and a just-started
+// candidate last. Candidates without a Priority are only counted.
 func TestCandidatesAreListedInTheirOrder(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		s.wantCandidates("; 0 others")
@@ -48,8 +50,8 @@ func TestCandidatesAreListedInTheirOrder(t *testing.T) {
 	})
 }
 
-// The leader's function sees why it is to end, and keeps its leadership meanwhile. Its error ends no
-// RunLeader.
+// A preempted leader's function sees ErrStepDown as its context's cause, and keeps the lock until
+// it returns. RunLeader logs the function's error and campaigns again.
 func TestPreemptedLeader(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		c := s.cell.Node(0)
@@ -78,7 +80,8 @@ func TestPreemptedLeader(t *testing.T) {
 	})
 }
 
-// With access control lists a candidate needs the right to read, too.
+// A candidate that may not read the election logs that its Priority has no effect and cannot call
+// Switchover, but still waits in the queue and can lead.
 func TestCandidateThatMayNotRead(t *testing.T) {
 	run(t, "", 3, withDir, func(s *stage) {
 		c, ctx := s.cell.Node(0), s.Context()
@@ -116,7 +119,8 @@ func TestCandidateThatMayNotRead(t *testing.T) {
 	})
 }
 
-// Members and clients that cache take part, and their cached reads show each new leader.
+// Members and remote clients with a read cache can be candidates, and their reads show the new
+// leader after each Switchover.
 func TestCandidatesThatCache(t *testing.T) {
 	run(t, "", 3, func(o *chubby.Options) { o.CacheBytes = 1 << 20 }, func(s *stage) {
 		c := s.cell.DialWith(func(o *chubby.DialOptions) { o.CacheBytes = 1 << 20 })
@@ -135,7 +139,8 @@ func TestCandidatesThatCache(t *testing.T) {
 	})
 }
 
-// The end of its session ends a RunLeader of that session, also while it waits outside the queue.
+// Session.RunLeader returns ErrSessionExpired when its session ends, even while it waits outside
+// the lock's queue behind candidates of higher priority.
 func TestSessionEndsOutsideTheQueue(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		for _, name := range []string{"a", "b"} {

@@ -8,7 +8,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// A leader crashes and restarts before its lease has expired, and a healthy standby must follow it.
+// A healthy standby takes over from a leader that crashes, even if that leader restarts with a
+// higher priority before its lease expires.
 func TestRestartedLeaderDoesNotFollowItself(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		s.supervise("crashing", 10*time.Second, 0, false, ordered(1))
@@ -22,7 +23,8 @@ func TestRestartedLeaderDoesNotFollowItself(t *testing.T) {
 	})
 }
 
-// A leader crashes and restarts during its lock-delay, and a healthy standby must follow it.
+// A healthy standby takes over from a leader that crashes, even if that leader restarts with a
+// higher priority during its lock-delay.
 func TestRestartedLeaderStaysBehindDuringLockDelay(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		delay := chubby.LockDelay(10 * time.Second)
@@ -41,7 +43,8 @@ func TestRestartedLeaderStaysBehindDuringLockDelay(t *testing.T) {
 	})
 }
 
-// The preferred replica preempts its stand-in after two crashes or five updates, although a third candidate watches.
+// The preferred replica takes leadership back after each of two crashes or five updates, even with
+// a second standby waiting.
 func TestPreferredReturnsPastUninvolvedStandby(t *testing.T) {
 	for how, times := range map[string]int{"crash": 2, "update": 5} {
 		run(t, how, 1, withDir, func(s *stage) {

@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby/chubbyhttp"
 )
 
-// The page shows the application's leader above the members, gives the star to that replica and not
-// to the Raft leader, and counts the standbys in the same way everywhere.
+// The status page shows the application's leader and its standbys, and marks that replica with a
+// star instead of the Raft leader. HideNames and ACLs hide the election.
 func TestPagePutsApplicationLeaderFirst(t *testing.T) {
 	run(t, "", 3, withDir, func(s *stage) {
 		raftLeader := s.cell.Index(s.cell.Leader())

@@ -14,6 +14,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
+// ToLeader logs one warning if the leader publishes an address that other replicas cannot use, such
+// as a loopback address in a cell of three or an address without a port.
 func TestLeaderWarnsOfItsAddress(t *testing.T) {
 	for nodes, warnings := range map[int]map[string]string{
 		1: {"127.0.0.1:8080": "", "localhost:8080": ""}, // a developer's machine
@@ -41,7 +43,8 @@ func TestLeaderWarnsOfItsAddress(t *testing.T) {
 	}
 }
 
-// An answer that never ends is open when the leader is asked to step down.
+// During a Switchover, ToLeader closes event streams of GET requests at once, but gives other open
+// responses time to finish.
 func TestEventStreamsAtAHandover(t *testing.T) {
 	for _, tc := range []struct {
 		name, method, contentType string

@@ -34,6 +34,8 @@ func (s *stage) wantText(text string, parts ...string) {
 	}
 }
 
+// The status page lists the leader and the next standbys with their priorities, and escapes their
+// names.
 func TestPageShowsCandidates(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		for i := range 13 {
@@ -49,6 +51,8 @@ func TestPageShowsCandidates(t *testing.T) {
 	})
 }
 
+// The status page and metrics report an election whose leader changes often, and hide its path with
+// HideNames or ACLs.
 func TestPageNamesFlappingElection(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		node := s.cell.Node(0)
@@ -74,6 +78,8 @@ func TestPageNamesFlappingElection(t *testing.T) {
 	})
 }
 
+// The status page reports an election that has candidates but no leader because a reader holds its
+// lock.
 func TestPageNamesElectionWithoutLeader(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		node := s.cell.Node(0)
@@ -90,6 +96,8 @@ func TestPageNamesElectionWithoutLeader(t *testing.T) {
 	})
 }
 
+// A remote client's metrics show whether it leads and how often it has won, for at most 100
+// elections.
 func TestMetricsOfDialledCandidates(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		const leading, wins = "chubby_election_leading" + labels, "chubby_election_wins_total" + labels
