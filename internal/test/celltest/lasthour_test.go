@@ -21,7 +21,7 @@ func pastText(past []chubby.PastEvent) string {
 
 // After a lock holder crashes, Overview lists its expired session and the new election winner, and
 // Status lists unreachable members, Raft leader changes and recent writes.
-func TestLastHour(t *testing.T) {
+func TestHistoryReportsHolderCrashAndFailover(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -122,7 +122,7 @@ func sameLines(a, b string) bool {
 }
 
 // Overview's history names an election only if every client could read its path the whole time.
-func TestLastHourKeepsNamesHidden(t *testing.T) {
+func TestHistoryHidesPathsProtectedByACL(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("/0123456789", 20) + "/board"
 	for name, c := range map[string]struct {

@@ -15,7 +15,7 @@ import (
 // A remote client can still unlock, or cancel a waiting Lock, after its member restarts with a
 // Limits.PathBytes that is too small for the lock's path. Otherwise the lock would stay held
 // forever.
-func TestGivingUpUnderSmallerLimits(t *testing.T) {
+func TestUnlockAndCancelWorkAfterPathLimitShrinks(t *testing.T) {
 	t.Parallel()
 	path := strings.Repeat("/"+strings.Repeat("x", 99), 3)
 	for name, f := range map[string]func(t *testing.T, cell *chubbytest.Cell, c *chubby.Client, restart func()){

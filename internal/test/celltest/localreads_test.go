@@ -52,7 +52,7 @@ func (r *reading) write(n *chubby.Node, value int64) {
 // A partitioned Raft leader and its follower stop serving cached reads before a new Raft leader
 // acknowledges a write. The other members have a short election timeout, and the clocks drift as
 // much as is allowed.
-func TestLocalReadsEnd(t *testing.T) {
+func TestPartitionedMembersServeNoStaleCachedReads(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	quick := func(o *chubby.Options) {
@@ -140,7 +140,7 @@ func TestLocalReadsEnd(t *testing.T) {
 // A partitioned nonvoter serves no stale cached read when the cell's only voter restarts and
 // writes. The voter elects itself at once, while the nonvoter still has a read lease from the
 // previous term.
-func TestLocalReadsBesideOneVoter(t *testing.T) {
+func TestNonvoterCacheIsNotStaleAfterVoterRestart(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		i := cell.Add(func(o *chubby.Options) { o.Nonvoter = true })
@@ -178,7 +178,7 @@ func TestLocalReadsBesideOneVoter(t *testing.T) {
 
 // A partitioned nonvoter that does not know of its removal serves no stale cached read when the
 // cell's only voter restarts and writes.
-func TestLocalReadsAfterRemoval(t *testing.T) {
+func TestRemovedMemberServesNoStaleCachedReads(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		i := cell.Add(func(o *chubby.Options) { o.Nonvoter = true })

@@ -26,7 +26,7 @@ func locksOf(t *testing.T, c *chubby.Client, prefix string) (paths []string) {
 }
 
 // Locks yields each held lock at or below a prefix once and in order, even across several pages.
-func TestLocks(t *testing.T) {
+func TestLocksListsHeldLocksUnderPrefixInOrder(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -73,7 +73,7 @@ func TestLocks(t *testing.T) {
 
 // LockInfo tells a waiter how many waiters are ahead and how long the lock has been held. A
 // restarted member that does not know the full time marks it as a lower bound.
-func TestLockInfoTells(t *testing.T) {
+func TestLockInfoReportsQueuePositionAndHoldTime(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -130,7 +130,7 @@ func TestLockInfoTells(t *testing.T) {
 }
 
 // Locks omits the locks that an ACL forbids the caller to read, and LockInfo refuses them.
-func TestLocksOfOthers(t *testing.T) {
+func TestLocksOmitsPathsThatCallerMayNotRead(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx := within(t, 10*time.Minute)

@@ -56,7 +56,7 @@ func listenAt(t *testing.T, hosts ...string) (list []net.Listener) {
 
 // Three nodes that share one DNS name and a secret bootstrap over real TCP, and elect an
 // application leader.
-func TestNameTCP(t *testing.T) {
+func TestNodesBootstrapByDNSNameOverTCP(t *testing.T) {
 	t.Parallel()
 	hosts := hook.Hosts{"127.0.0.2", "127.0.0.3", "127.0.0.4"}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -106,7 +106,7 @@ func (w wildcard) Addr() net.Addr { return memnet.Addr("[::]:" + w.port) }
 
 // A node without ID or Advertise takes the host name as its ID, and finds its own address through
 // the DNS name in Join.
-func TestFindsItselfTCP(t *testing.T) {
+func TestNodeFindsOwnIDAndAddressOverTCP(t *testing.T) {
 	t.Parallel()
 	host, err := os.Hostname()
 	if err != nil {

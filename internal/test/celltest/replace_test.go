@@ -58,7 +58,7 @@ func TestReplacingMachinesOneByOne(t *testing.T) {
 
 // The health verdict is never HEALTHY between the start of an empty replacement node and the moment
 // it gets its vote.
-func TestReplacementIsNotHealthy(t *testing.T) {
+func TestCellIsNotHealthyUntilReplacementVotes(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -88,7 +88,7 @@ func TestReplacementIsNotHealthy(t *testing.T) {
 
 // A remote client's ReplaceMember reports progress at once, names the missing step if it times out,
 // and survives a change of Raft leader.
-func TestDialledReplaceMember(t *testing.T) {
+func TestRemoteClientReplacesMember(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -135,7 +135,7 @@ func TestDialledReplaceMember(t *testing.T) {
 }
 
 // Concurrent ReplaceMember calls for the same lost member all succeed.
-func TestReplaceMemberTwice(t *testing.T) {
+func TestConcurrentReplaceMemberCallsAllSucceed(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Leader()

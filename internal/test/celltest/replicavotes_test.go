@@ -158,7 +158,7 @@ func leaderFirst(list []replicaProcess) []replicaProcess {
 
 // A cell of three keeps its quorum when three new replicas crash 5 s after they start, because only
 // one of them got a vote.
-func TestCrashingVersionGetsNoMajority(t *testing.T) {
+func TestCrashingNewReplicasCannotBreakQuorum(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, old := runReplicas(t, 3)
@@ -176,7 +176,7 @@ func TestCrashingVersionGetsNoMajority(t *testing.T) {
 
 // A new replica becomes ready after a trial period of 10 s, even if the Raft leader changes or the
 // cell already has seven voters.
-func TestTrialEnds(t *testing.T) {
+func TestNewReplicaIsReadyAfterTrialPeriod(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	for _, replicas := range []int{1, 7} {
@@ -228,7 +228,7 @@ func TestWaitReadyShortensTheTrial(t *testing.T) {
 
 // An unreachable voter loses its vote to a new replica within 4 s, so the cell keeps its data while
 // all three original replicas are lost in turn.
-func TestSilentVoterGivesWay(t *testing.T) {
+func TestUnreachableVoterLosesVoteToNewReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, old := runReplicas(t, 3)
@@ -278,7 +278,7 @@ func TestDemotedVoterVotesAgain(t *testing.T) {
 
 // When all voters and one nonvoter close at once, the remaining nonvoters get the votes and keep
 // the data.
-func TestVotersLeaveToAnHeir(t *testing.T) {
+func TestClosingAllVotersPassesVotesToNonvoters(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -295,7 +295,7 @@ func TestVotersLeaveToAnHeir(t *testing.T) {
 
 // The last of three replicas keeps the data when one replica is lost and another closes right
 // afterwards.
-func TestCloseBesideASilentVoter(t *testing.T) {
+func TestCloseKeepsDataWhileVoterIsUnreachable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, all := runReplicas(t, 3)
@@ -307,7 +307,7 @@ func TestCloseBesideASilentVoter(t *testing.T) {
 }
 
 // A new replica that starts at a crashed replica's address replaces that member within 5 s.
-func TestReplicaAtTheAddressOfADeadOne(t *testing.T) {
+func TestNewReplicaReplacesDeadOneAtSameAddress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, all := runReplicas(t, 3)

@@ -17,10 +17,10 @@ import (
 
 // A node keeps running when its program uses up all file descriptors, and takes snapshots again
 // afterwards. The test runs in a child process, because the limit applies to the whole process.
-func TestNodeOutlivesALackOfDescriptors(t *testing.T) {
+func TestNodeSurvivesFileDescriptorExhaustion(t *testing.T) {
 	skipIfShort(t)
 	if os.Getenv(fewDescriptors) == "" {
-		child := exec.Command(os.Args[0], "-test.run=^TestNodeOutlivesALackOfDescriptors$")
+		child := exec.Command(os.Args[0], "-test.run=^TestNodeSurvivesFileDescriptorExhaustion$")
 		child.Env = append(os.Environ(), fewDescriptors+"=1")
 		if out, err := child.CombinedOutput(); err != nil {
 			t.Errorf("%v: %s", err, out)

@@ -31,7 +31,7 @@ func (l hungLog) Handle(context.Context, slog.Record) error {
 
 // A partitioned client cancels its WithLock function before another client gets the lock, even if
 // the client's logger hangs.
-func TestHolderIsToldThoughLoggerHangs(t *testing.T) {
+func TestLockContextIsCancelledWhileLoggerHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
@@ -67,7 +67,7 @@ func TestHolderIsToldThoughLoggerHangs(t *testing.T) {
 }
 
 // A cell elects Raft leaders, accepts writes and closes a node while the loggers of all nodes hang.
-func TestCellWorksThoughLoggersHang(t *testing.T) {
+func TestCellWorksWhileLoggersHang(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

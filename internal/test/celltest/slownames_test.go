@@ -26,7 +26,7 @@ func (n slowNames) LookupHost(ctx context.Context, host string) (hook.Hosts, err
 
 // Two members whose connection breaks while DNS is slow reach each other through the third member,
 // without a lookup for each hop.
-func TestRelayDoesNotWaitForNames(t *testing.T) {
+func TestRelayDoesNotWaitForSlowDNS(t *testing.T) {
 	t.Parallel()
 	var slow atomic.Bool
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -48,7 +48,7 @@ func TestRelayDoesNotWaitForNames(t *testing.T) {
 
 // When the Raft leader crashes while DNS is slow, the other members reconnect at their last known
 // addresses and accept writes within 2 s.
-func TestFailoverDoesNotWaitForNames(t *testing.T) {
+func TestFailoverDoesNotWaitForSlowDNS(t *testing.T) {
 	t.Parallel()
 	var slow atomic.Bool
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

@@ -27,7 +27,7 @@ func splitByRole(t *testing.T, all []replicaProcess) (leader replicaProcess, oth
 
 // Status.Tolerated drops soon after a voter crashes, even if a new process responds at its address.
 // A connection reset alone does not lower it.
-func TestToleratedAfterBrokenConnection(t *testing.T) {
+func TestToleratedDropsOnCrashButNotOnReset(t *testing.T) {
 	const lag = 101 * time.Millisecond // just over half of the default HeartbeatTimeout
 	for _, event := range []string{"crash", "crash and restart", "reset"} {
 		t.Run(event, func(t *testing.T) {
@@ -57,7 +57,7 @@ func TestToleratedAfterBrokenConnection(t *testing.T) {
 
 // A new Raft leader's Status.Tolerated excludes a voter that became unreachable before the
 // election.
-func TestToleratedAfterElection(t *testing.T) {
+func TestNewRaftLeaderDoesNotCountUnreachableVoter(t *testing.T) {
 	inBubble(t, 5, func(t *testing.T, cell *chubbytest.Cell) {
 		old := cell.Index(cell.Leader())
 		rest := others(5, old)
@@ -76,7 +76,7 @@ func TestToleratedAfterElection(t *testing.T) {
 
 // A pair without disks keeps its data through a rolling update that removes the witness while one
 // old replica is unreachable.
-func TestWitnessDroppedBesideSilentReplica(t *testing.T) {
+func TestDroppingWitnessKeepsDataWithReplicaDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &register{takes: 5 * time.Millisecond}
 		s, old := runReplicas(t, 2, func(o *chubby.Options) { o.Witness = store })

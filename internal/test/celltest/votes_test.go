@@ -58,7 +58,7 @@ func TestZoneGetsItsVotesBack(t *testing.T) {
 
 // Three of four members elect a new Raft leader when the old leader crashes after replicating a
 // demotion or removal only to the affected member.
-func TestOnlyTheDemotedMemberIsReached(t *testing.T) {
+func TestElectionSucceedsAfterPartialDemotion(t *testing.T) {
 	t.Parallel()
 	check := func(t *testing.T, cell *chubbytest.Cell, leader int) {
 		time.Sleep(time.Second)
@@ -101,7 +101,7 @@ func TestOnlyTheDemotedMemberIsReached(t *testing.T) {
 
 // A new member whose promotion to voter was not committed does not report ready, and asks again
 // after the next Raft leader has overwritten the promotion.
-func TestUncommittedVoteIsAskedForAgain(t *testing.T) {
+func TestUncommittedPromotionIsRequestedAgain(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		leader, other, _ := roles(cell)

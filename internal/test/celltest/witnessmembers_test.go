@@ -19,7 +19,7 @@ func hasVoters(want int) func(chubby.Status) bool {
 
 // A pair with a witness survives the crash of any node just after a third node gets its vote, even
 // if the third node has a longer log than the old follower.
-func TestWitnessWhileCellGrows(t *testing.T) {
+func TestPairGrowingToThreeSurvivesAnyCrash(t *testing.T) {
 	t.Parallel()
 	for _, lost := range []string{"leader", "follower", "new node", "leader, ahead of the follower"} {
 		t.Run(lost, func(t *testing.T) {
@@ -48,7 +48,7 @@ func TestWitnessWhileCellGrows(t *testing.T) {
 
 // When one node of a pair with a witness is swapped, the new node accepts writes even if the Raft
 // leader crashes right after removing the old node.
-func TestWitnessWhileNodeMoves(t *testing.T) {
+func TestPairSurvivesLeaderCrashDuringNodeSwap(t *testing.T) {
 	t.Parallel()
 	for _, pause := range []time.Duration{0, time.Second} {
 		inPair(t, func(t *testing.T, p testPair) {
@@ -66,7 +66,7 @@ func TestWitnessWhileNodeMoves(t *testing.T) {
 
 // A pair keeps its witness when AutoReplace replaces a dead node with a spare, so the spare
 // survives the Raft leader's crash.
-func TestWitnessWithSpare(t *testing.T) {
+func TestPairKeepsWitnessWhenSpareReplacesNode(t *testing.T) {
 	t.Parallel()
 	for at := time.Duration(0); at < 200*time.Millisecond; at += 70 * time.Millisecond {
 		inPair(t, func(t *testing.T, p testPair) {
@@ -84,7 +84,7 @@ func TestWitnessWithSpare(t *testing.T) {
 
 // A witness loses its vote once no node has it in its options, so the cell survives a crash after
 // growing to three nodes.
-func TestWitnessDropped(t *testing.T) {
+func TestWitnessLosesVoteWhenNoNodeConfiguresIt(t *testing.T) {
 	t.Parallel()
 	dropped := false
 	inPair(t, func(t *testing.T, p testPair) {
@@ -106,7 +106,7 @@ func TestWitnessDropped(t *testing.T) {
 
 // A third node without access to the witness reports ready only after the witness has lost its
 // vote, because that node could never get the witness's vote.
-func TestWitnessGoesBeforeThirdNodeIsReady(t *testing.T) {
+func TestWitnessLosesVoteBeforeThirdNodeIsReady(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
 		third := p.Node(p.Add(func(o *chubby.Options) { o.Witness = nil }))
@@ -121,7 +121,7 @@ func TestWitnessGoesBeforeThirdNodeIsReady(t *testing.T) {
 
 // A third node that joins while the witness names only the Raft leader reports ready only when the
 // cell can survive that leader's crash.
-func TestWitnessAloneKeepsThirdNodeUnready(t *testing.T) {
+func TestThirdNodeIsUnreadyWhileLeaderRunsAlone(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
 		for range 4 { // a line that flaps keeps the other node from being a holder for seconds
@@ -139,7 +139,7 @@ func TestWitnessAloneKeepsThirdNodeUnready(t *testing.T) {
 
 // A third node reports ready only when the cell can survive the Raft leader's crash, even if the
 // witness rejects writes and still names only that leader.
-func TestWitnessOutOfDateKeepsThirdNodeUnready(t *testing.T) {
+func TestThirdNodeIsUnreadyWhileWitnessIsOutdated(t *testing.T) {
 	for at := time.Duration(0); at < 200*time.Millisecond; at += 70 * time.Millisecond {
 		inPair(t, func(t *testing.T, p testPair) {
 			p.Partition([]int{p.other})
@@ -163,7 +163,7 @@ func TestWitnessOutOfDateKeepsThirdNodeUnready(t *testing.T) {
 
 // Two replicas without disks that both restart bootstrap a new cell, which takes over the witness
 // and survives a crash.
-func TestWitnessAfterDisklessRestart(t *testing.T) {
+func TestNewDisklessCellTakesOverWitness(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
 		p.Crash(0)
@@ -180,7 +180,7 @@ func TestWitnessAfterDisklessRestart(t *testing.T) {
 
 // In a pair with a witness, a replacement replica counts toward fault tolerance within seconds,
 // even if a flapping connection had made the Raft leader slow to count its predecessor.
-func TestWitnessTrustsReplacementAtOnce(t *testing.T) {
+func TestReplacementDoesNotInheritFlappingBackoff(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
 		for range 4 {

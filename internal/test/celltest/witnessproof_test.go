@@ -72,7 +72,7 @@ func wantRefused(t *testing.T, w chubby.WitnessStatus) {
 
 // Both nodes refuse a witness store whose compare-and-swap was once seen not to be atomic, until
 // the node that saw it restarts.
-func TestStoreThatFailedTheProofStaysRefused(t *testing.T) {
+func TestNonAtomicWitnessStoreIsRefusedUntilRestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, oneByOne := new(oddStore), make(chan struct{}, 1)
@@ -99,7 +99,7 @@ func TestStoreThatFailedTheProofStaysRefused(t *testing.T) {
 }
 
 // A witness store that allows one write a second gets a vote only if it also compares versions.
-func TestThrottledStoreIsProved(t *testing.T) {
+func TestThrottledWitnessStoreMustCompareVersions(t *testing.T) {
 	t.Parallel()
 	for _, compares := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -127,7 +127,7 @@ func TestThrottledStoreIsProved(t *testing.T) {
 }
 
 // A correct witness store gets its vote even if conflicting writes take 2 s to fail.
-func TestStoreWithSlowConflictsGetsItsVote(t *testing.T) {
+func TestWitnessStoreWithSlowConflictsGetsVote(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, locked := new(oddStore), make(chan struct{}, 1)

@@ -108,7 +108,7 @@ func awaitTolerance(t *testing.T, leader *chubby.Node, timeout time.Duration) {
 
 // A pair with a witness survives the Raft leader's crash at the moment WaitReady, Status.Ready or
 // Status.Tolerated says that it can: in a new cell, after a restart and after partitions.
-func TestWitnessReadyIsTrue(t *testing.T) {
+func TestReadyPairSurvivesImmediateLeaderCrash(t *testing.T) {
 	t.Parallel()
 	promises := map[string]func(t *testing.T, p testPair){
 		"WaitReady": func(t *testing.T, p testPair) { awaitReady(t, p.Node(p.other)) },
@@ -161,7 +161,7 @@ func TestWitnessReadyIsTrue(t *testing.T) {
 
 // Neither node of a pair reports ready while it waits longer than usual for a slow peer, because
 // that peer may already have continued alone with the witness.
-func TestWitnessPatientNodesAreNotReady(t *testing.T) {
+func TestPairIsNotReadyWhileWaitingForSlowPeer(t *testing.T) {
 	t.Parallel()
 	const heartbeat = 200 * time.Millisecond
 	inPair(t, func(t *testing.T, p testPair) {
@@ -201,7 +201,7 @@ func TestWitnessOutageLeavesNodesReady(t *testing.T) {
 
 // A rolling update can add a witness to a pair: each restarted node becomes ready, and the pair
 // then survives a crash.
-func TestWitnessIsAddedNodeByNode(t *testing.T) {
+func TestRollingUpdateAddsWitness(t *testing.T) {
 	t.Parallel()
 	store, updated := new(gatedRegister), make(map[string]bool)
 	inBubble(t, 2, func(t *testing.T, cell *chubbytest.Cell) {
@@ -222,7 +222,7 @@ func TestWitnessIsAddedNodeByNode(t *testing.T) {
 
 // A node that can read but not write the witness reports this before a failover needs it, both at
 // startup and when it loses the permission later.
-func TestWitnessReadOnly(t *testing.T) {
+func TestNodeReportsMissingWriteAccessToWitness(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	for _, restart := range []bool{true, false} {
@@ -257,7 +257,7 @@ func TestWitnessReadOnly(t *testing.T) {
 
 // A pair with a witness tolerates a failure again after a node with a slow disk returns under load,
 // even if the Raft leader alone writes faster than that node can follow.
-func TestWitnessSlowerNode(t *testing.T) {
+func TestPairRegainsToleranceWithSlowDiskUnderLoad(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ disk, pause time.Duration }{
 		{20 * time.Millisecond, 10 * time.Millisecond},
@@ -284,7 +284,7 @@ func TestWitnessSlowerNode(t *testing.T) {
 
 // A pair with a witness tolerates a failure again within 5 s of each restart, if the restarts are
 // more than a minute apart.
-func TestWitnessRareRestarts(t *testing.T) {
+func TestRareRestartsDoNotCountAsFlapping(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {

@@ -13,7 +13,7 @@ import (
 
 // Status and metrics show which nodes of a pair have the newest writes, and since when. A stale
 // node that restarts alone names the node that must be started.
-func TestWitnessStatus(t *testing.T) {
+func TestWitnessStatusNamesNodesWithNewestWrites(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}
@@ -60,7 +60,7 @@ func TestWitnessStatus(t *testing.T) {
 
 // A node of a pair that restarts without the Witness option reports this in its Status, and says
 // how to fix it.
-func TestWitnessForgotten(t *testing.T) {
+func TestStatusReportsMissingWitnessOption(t *testing.T) {
 	t.Parallel()
 	r, forgets := &register{}, false
 	inBubble(t, 2, func(t *testing.T, cell *chubbytest.Cell) {
@@ -88,7 +88,7 @@ func TestWitnessForgotten(t *testing.T) {
 
 // Each node logs one line for an hour-long witness outage, and one line when the witness responds
 // again.
-func TestLogOfAnHourWithoutRegister(t *testing.T) {
+func TestWitnessOutageIsLoggedOncePerNode(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	var logs journals
@@ -112,7 +112,7 @@ func TestLogOfAnHourWithoutRegister(t *testing.T) {
 
 // The Raft leader of a pair logs once that it continues alone and once that its peer has caught up.
 // It logs a rolled-back witness as an error.
-func TestLogOfWitness(t *testing.T) {
+func TestPairLogsRunningAloneAndWitnessRollback(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	var logs journals
@@ -156,7 +156,7 @@ func TestLogOfWitness(t *testing.T) {
 }
 
 // A new remote client can connect and write while either node of a pair with a witness is down.
-func TestWitnessDial(t *testing.T) {
+func TestDialWorksWhileOneNodeOfPairIsDown(t *testing.T) {
 	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}
 	inTwo(t, r, func(t *testing.T, cell *chubbytest.Cell) {

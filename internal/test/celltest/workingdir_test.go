@@ -13,7 +13,7 @@ import (
 
 // A node with a relative Dir keeps using the same directory after the program changes its working
 // directory, even when it reopens files after a fault.
-func TestChangedWorkingDirectory(t *testing.T) {
+func TestRelativeDirSurvivesChdir(t *testing.T) {
 	home := t.TempDir()
 	t.Chdir(home)
 	var full atomic.Bool

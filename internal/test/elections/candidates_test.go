@@ -33,7 +33,7 @@ func (s *stage) wantCandidates(want string) {
 
 // Candidates lists the leader first, then standbys by priority and newest first, and a just-started
 // candidate last. Candidates without a Priority are only counted.
-func TestCandidatesAreListedInTheirOrder(t *testing.T) {
+func TestCandidatesAreListedInSuccessionOrder(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		s.wantCandidates("; 0 others")
 		var stops []func()
@@ -52,7 +52,7 @@ func TestCandidatesAreListedInTheirOrder(t *testing.T) {
 
 // A preempted leader's function sees ErrStepDown as its context's cause, and keeps the lock until
 // it returns. RunLeader logs the function's error and campaigns again.
-func TestPreemptedLeader(t *testing.T) {
+func TestPreemptedLeaderKeepsLockUntilItReturns(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		c := s.cell.Node(0)
 		terms, began := 0, time.Now()
@@ -82,7 +82,7 @@ func TestPreemptedLeader(t *testing.T) {
 
 // A candidate that may not read the election logs that its Priority has no effect and cannot call
 // Switchover, but still waits in the queue and can lead.
-func TestCandidateThatMayNotRead(t *testing.T) {
+func TestPriorityNeedsReadPermission(t *testing.T) {
 	run(t, "", 3, withDir, func(s *stage) {
 		c, ctx := s.cell.Node(0), s.Context()
 		s.must(errOf(c.SetACL(ctx, "/", chubby.ACLNames{Read: "readers", Write: "all", ChangeACL: "all"})))
@@ -121,7 +121,7 @@ func TestCandidateThatMayNotRead(t *testing.T) {
 
 // Members and remote clients with a read cache can be candidates, and their reads show the new
 // leader after each Switchover.
-func TestCandidatesThatCache(t *testing.T) {
+func TestCachedReadsShowLeaderAfterSwitchover(t *testing.T) {
 	run(t, "", 3, func(o *chubby.Options) { o.CacheBytes = 1 << 20 }, func(s *stage) {
 		c := s.cell.DialWith(func(o *chubby.DialOptions) { o.CacheBytes = 1 << 20 })
 		s.three(healthy)
@@ -141,7 +141,7 @@ func TestCandidatesThatCache(t *testing.T) {
 
 // Session.RunLeader returns ErrSessionExpired when its session ends, even while it waits outside
 // the lock's queue behind candidates of higher priority.
-func TestSessionEndsOutsideTheQueue(t *testing.T) {
+func TestStandbyRunLeaderReturnsWhenSessionEnds(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		for _, name := range []string{"a", "b"} {
 			s.startNamed(name, healthy, ordered(1))

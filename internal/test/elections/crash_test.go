@@ -10,7 +10,7 @@ import (
 
 // A healthy standby takes over from a leader that crashes, even if that leader restarts with a
 // higher priority before its lease expires.
-func TestRestartedLeaderDoesNotFollowItself(t *testing.T) {
+func TestStandbySucceedsLeaderThatCrashedAndRestarted(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		s.supervise("crashing", 10*time.Second, 0, false, ordered(1))
 		s.on(0, healthy, ordered(0))
@@ -45,7 +45,7 @@ func TestRestartedLeaderStaysBehindDuringLockDelay(t *testing.T) {
 
 // The preferred replica takes leadership back after each of two crashes or five updates, even with
 // a second standby waiting.
-func TestPreferredReturnsPastUninvolvedStandby(t *testing.T) {
+func TestPreferredReplicaPreemptsAfterEachRestart(t *testing.T) {
 	for how, times := range map[string]int{"crash": 2, "update": 5} {
 		run(t, how, 1, withDir, func(s *stage) {
 			for i := range 2 {

@@ -11,7 +11,7 @@ import (
 
 // The status page shows the application's leader and its standbys, and marks that replica with a
 // star instead of the Raft leader. HideNames and ACLs hide the election.
-func TestPagePutsApplicationLeaderFirst(t *testing.T) {
+func TestStatusPageHighlightsApplicationLeader(t *testing.T) {
 	run(t, "", 3, withDir, func(s *stage) {
 		raftLeader := s.cell.Index(s.cell.Leader())
 		for i := range 3 {

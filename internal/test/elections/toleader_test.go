@@ -16,7 +16,7 @@ import (
 
 // ToLeader logs one warning if the leader publishes an address that other replicas cannot use, such
 // as a loopback address in a cell of three or an address without a port.
-func TestLeaderWarnsOfItsAddress(t *testing.T) {
+func TestToLeaderWarnsOfUnusableAddress(t *testing.T) {
 	for nodes, warnings := range map[int]map[string]string{
 		1: {"127.0.0.1:8080": "", "localhost:8080": ""}, // a developer's machine
 		3: {
@@ -45,7 +45,7 @@ func TestLeaderWarnsOfItsAddress(t *testing.T) {
 
 // During a Switchover, ToLeader closes event streams of GET requests at once, but gives other open
 // responses time to finish.
-func TestEventStreamsAtAHandover(t *testing.T) {
+func TestSwitchoverClosesEventStreamsAndDrainsOthers(t *testing.T) {
 	for _, tc := range []struct {
 		name, method, contentType string
 		floods                    bool // the client reads nothing, so the handler's write blocks

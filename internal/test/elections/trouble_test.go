@@ -36,7 +36,7 @@ func (s *stage) wantText(text string, parts ...string) {
 
 // The status page lists the leader and the next standbys with their priorities, and escapes their
 // names.
-func TestPageShowsCandidates(t *testing.T) {
+func TestStatusPageListsCandidates(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		for i := range 13 {
 			s.startNamed(fmt.Sprintf("<c%d>", i), healthy, ordered(i%2))
@@ -53,7 +53,7 @@ func TestPageShowsCandidates(t *testing.T) {
 
 // The status page and metrics report an election whose leader changes often, and hide its path with
 // HideNames or ACLs.
-func TestPageNamesFlappingElection(t *testing.T) {
+func TestStatusPageReportsFlappingElection(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		node := s.cell.Node(0)
 		pages := chubbyhttp.Handler("", node)
@@ -80,7 +80,7 @@ func TestPageNamesFlappingElection(t *testing.T) {
 
 // The status page reports an election that has candidates but no leader because a reader holds its
 // lock.
-func TestPageNamesElectionWithoutLeader(t *testing.T) {
+func TestStatusPageReportsElectionWithoutLeader(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		node := s.cell.Node(0)
 		reader, err := node.RLock(s.Context(), path)
@@ -98,7 +98,7 @@ func TestPageNamesElectionWithoutLeader(t *testing.T) {
 
 // A remote client's metrics show whether it leads and how often it has won, for at most 100
 // elections.
-func TestMetricsOfDialledCandidates(t *testing.T) {
+func TestRemoteCandidatesExportElectionMetrics(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		const leading, wins = "chubby_election_leading" + labels, "chubby_election_wins_total" + labels
 		a, b := s.cell.Dial(), s.cell.Dial()
