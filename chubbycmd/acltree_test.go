@@ -54,8 +54,8 @@ func TestListsBelowADirectory(t *testing.T) {
 	runScript(t, []scriptLine{
 		{"acl /none --write ops", 1, "not found"},
 		{"acl -r /none --write ops", 1, "not found"},
-		{"acl -r /old/ --write ops", 2, "is a variable not set?"},
-		{"acl -r /old", 2, "-r belongs"},
+		{"acl -r /old/ --write ops", 2, "is a shell variable unset?"},
+		{"acl -r /old", 2, "-r works only"},
 		{"acl /old --write ops --write dev", 2, "one list"},
 		{"acl /old --write /acl/", 2, "is missing"},
 	})

@@ -86,7 +86,7 @@ func TestGivingBackCanBeEnded(t *testing.T) {
 		go c.cancelSlowReleaseOnSignal("/jobs/nightly", ctx.Done(), cancel)
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if ctx.Err() != nil || !strings.Contains(told.String(), "giving back /jobs/nightly") {
+		if ctx.Err() != nil || !strings.Contains(told.String(), "releasing /jobs/nightly") {
 			t.Fatalf("after a minute: %v, %q", ctx.Err(), &told)
 		}
 		signals <- syscall.SIGTERM

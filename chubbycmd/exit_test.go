@@ -35,7 +35,7 @@ func TestCuresOfWrongSettings(t *testing.T) {
 		cure       string // flags that do what the error says
 	}{
 		{"--addrs " + named, "--cell or CHUBBY_CELL", "--cell orders"},
-		{"--addrs " + secured, "name it with --secret-file", "--secret-file " + file},
+		{"--addrs " + secured, "give the secret with --secret-file", "--secret-file " + file},
 		{"--addrs " + secured + " --secret-file " + otherFile, "which secret is used", "--secret-file " + file},
 		{"--addrs " + named + " --cell orders --secret-file " + file, "no secret and no certificates", ""}, // to leave out a flag
 	} {

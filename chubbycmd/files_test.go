@@ -135,7 +135,7 @@ func TestAnswerCannotBeWritten(t *testing.T) {
 	} {
 		var errs bytes.Buffer
 		c := &invocation{stdin: strings.NewReader(""), stdout: fullDisk{}, stderr: &errs}
-		if code := c.parseAndRun(t.Context(), strings.Fields(args)); code != exitUncertain || !strings.Contains(errs.String(), "cannot be written") {
+		if code := c.parseAndRun(t.Context(), strings.Fields(args)); code != exitUncertain || !strings.Contains(errs.String(), "cannot write the output") {
 			t.Errorf("chubby %s: %d, want %d\n%s", args, code, exitUncertain, &errs)
 		}
 	}

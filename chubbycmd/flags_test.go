@@ -22,7 +22,7 @@ func TestEmptyFlagIsRefused(t *testing.T) {
 				if k.handlesSignals {
 					want = exitFailed
 				}
-				if code, out, errs := typed(t, "", args...); code != want || out != "" || errs != "chubby: "+dashedFlagName(f.Name)+" is empty; is a variable not set?\n" {
+				if code, out, errs := typed(t, "", args...); code != want || out != "" || errs != "chubby: "+dashedFlagName(f.Name)+" is empty; is a shell variable unset?\n" {
 					t.Errorf("chubby %q: %d, want %d\n%s%s", args, code, want, out, errs)
 				}
 			}
@@ -56,7 +56,7 @@ func TestSuggestedLineKeepsFlags(t *testing.T) {
 		"lock -n /cron/cleanup true":          "the program: chubby lock -n /cron/cleanup -- true",
 		"--cell x lock /a -w 5s job 1":        "chubby lock --cell x /a -w 5s -- job 1",
 		"lock -n /a true --addrs 127.0.0.1:1": "chubby lock -n /a --addrs 127.0.0.1:1 -- true",
-		"lock /a rsync -n from to":            "all flags of chubby: chubby lock /a -- rsync -n from to",
+		"lock /a rsync -n from to":            "all of chubby's own flags: chubby lock /a -- rsync -n from to",
 		"elect --value=v /a ls -l":            "chubby elect --value=v /a -- ls -l",
 		"lock -n /a --addrs 127.0.0.1:1":      "chubby lock -n /a --addrs 127.0.0.1:1 -- PROGRAM",
 		"lock -n /a --":                       "chubby lock -n /a -- PROGRAM",

@@ -17,7 +17,7 @@ func TestAdministratorStays(t *testing.T) {
 		{"acl /ls/local --change ops", 1, "add yourself"},
 		{"acl -r / --change ops", 1, "add yourself"},
 		{"set /acl/oncall client --ttl 1h", 0, ""},
-		{"acl -r / --change oncall", 1, "ends by itself"},
+		{"acl -r / --change oncall", 1, "will be deleted automatically"},
 		{"acl /ls/local/acl/admins --remove client", 1, "another administrator"},
 		{"set /acl/admins alice,client", 0, ""},
 

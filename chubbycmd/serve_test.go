@@ -86,7 +86,7 @@ func TestServeNamesCures(t *testing.T) {
 		args, want string
 	}{
 		{nil, "serve --listen :0", "--secret-file chubby.secret\n"},
-		{fmt.Errorf("move entries: %w", syscall.ENOSPC), "", "; make room on the disk of its directory, and start it again\n"},
+		{fmt.Errorf("move entries: %w", syscall.ENOSPC), "", "; free some space on the disk of the data directory, then restart the node\n"},
 		{fmt.Errorf("open log.db: %w; give it to that user", fs.ErrPermission), "", "; give it to that user\n"},
 	} {
 		var out, errs bytes.Buffer
@@ -147,7 +147,7 @@ func TestServeAmongOthersFiles(t *testing.T) {
 		t.Errorf("beside its own settings: %v", err)
 	}
 	write(t, filepath.Join(dir, "passwd"), "")
-	if code, _, errs := typed(t, "", "serve", "--dir", dir, "--secret-file", secret); code != exitUsage || !strings.Contains(errs, "passwd is in it") {
+	if code, _, errs := typed(t, "", "serve", "--dir", dir, "--secret-file", secret); code != exitUsage || !strings.Contains(errs, "contains passwd") {
 		t.Errorf("code %d, want %d\n%s", code, exitUsage, errs)
 	}
 	if files, err := os.ReadDir(dir); err != nil || len(files) != 3 {
@@ -164,7 +164,7 @@ func TestServeAmongOthersFiles(t *testing.T) {
 func TestServeExpects(t *testing.T) {
 	for _, tt := range []struct{ args, want string }{
 		{"serve --expect 3", "Join is empty"},
-		{"serve --expect 0 --join orders:8900", "use a whole number from 1 on"},
+		{"serve --expect 0 --join orders:8900", "use a whole number of at least 1"},
 		{"serve --expect 3 --join orders:8900", "Listen: empty"},
 		{"serve --expect 3 --join orders:8900 --listen :8900", "set TLS or Secret"},
 	} {

@@ -68,7 +68,7 @@ func TestBackupLeavesWhatIsNoFile(t *testing.T) {
 	if code, _, errs := typed(t, string(got["-"]), "verify", "-"); code != exitDone {
 		t.Errorf("verify -: %d\n%s", code, errs)
 	}
-	if code, _, errs := typed(t, "", "backup", ""); code != exitUsage || !strings.Contains(errs, "is a variable not set?") {
+	if code, _, errs := typed(t, "", "backup", ""); code != exitUsage || !strings.Contains(errs, "is a shell variable unset?") {
 		t.Errorf(`backup "": %d, %s`, code, errs)
 	}
 }

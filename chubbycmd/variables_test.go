@@ -40,7 +40,7 @@ func TestVariablesMeanTheSameToAll(t *testing.T) {
 	bare(t)
 	runScript(t, []scriptLine{
 		{"config --addrs a:1,b:89000", 0, `port "89000"`}, // the other address may be enough
-		{"config --cell a --cell b", 0, "--cell is given twice: b counts, and a does not"},
+		{"config --cell a --cell b", 0, "--cell is given twice: using b and ignoring a"},
 	})
 }
 
