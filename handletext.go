@@ -42,7 +42,7 @@ func parseHandleText(text string) (handleText, error) {
 	}
 	rest, ok := strings.CutPrefix(text, handlePrefix)
 	if !ok || len(text) > handleTextMax {
-		return bad("it is no text of a handle")
+		return bad("it is not the text form of a handle")
 	}
 	parts := strings.SplitN(rest, ":", 5)
 	if len(parts) < 5 {

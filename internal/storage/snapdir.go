@@ -26,7 +26,7 @@ var errDirReplaced = errors.New("the directory was removed or replaced while the
 
 // errRenameNotSynced fails a store that could not sync the rename of a new snap.db, and so does not
 // know which file would survive a power failure.
-var errRenameNotSynced = errors.New("the new file may lose its name")
+var errRenameNotSynced = errors.New("the new file's directory entry may not survive a crash")
 
 // snapDir keeps snapshots in a directory, one bolt file for each. The newest is snap.db. A complete
 // file is never changed, and is open only while one value is read from it, because Windows neither

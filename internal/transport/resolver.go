@@ -77,7 +77,7 @@ func (n *resolver) resolve(ctx context.Context, host string) ([]string, error) {
 		}
 		return l.ips, l.err
 	case <-ctx.Done():
-		return nil, fmt.Errorf("the name service has not answered yet for %s: %w", host, ctx.Err())
+		return nil, fmt.Errorf("DNS has not responded yet for %s: %w", host, ctx.Err())
 	}
 }
 
@@ -167,8 +167,8 @@ func (t *Transport) Resolve(ctx context.Context, addr string) ([]string, error) 
 	}
 	ips = t.keepOneIPFamily(ips)
 	if len(ips) > maxResolvedAddrs {
-		return nil, fmt.Errorf("%s stands for %d addresses, at most %d can be members; "+
-			"give the members a name of their own, and let the other processes dial it", host, len(ips), maxResolvedAddrs)
+		return nil, fmt.Errorf("%s resolves to %d addresses, but at most %d can be members; "+
+			"give the members their own DNS name, and let the other processes use Dial", host, len(ips), maxResolvedAddrs)
 	}
 	return withPort(ips, port), nil
 }

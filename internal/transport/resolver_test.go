@@ -163,7 +163,7 @@ func TestNamesOfAll(t *testing.T) {
 		{"a zone", "[fe80::1%eth0]:1", "[::]:1", nil, broken, "[fe80::1%eth0]:1", ""},
 		{"nobody is there", "orders:1", "[::]:1", nil, nil, "", "no address"},
 		{"the name service fails", "orders:1", "[::]:1", nil, broken, "", "server misbehaving"},
-		{"too many for a cell", "orders:1", "[::]:1", many, nil, "", "stands for 129 addresses, at most 128"},
+		{"too many for a cell", "orders:1", "[::]:1", many, nil, "", "resolves to 129 addresses, but at most 128"},
 	} {
 		tr := &Transport{listener: listener{c.listen}}
 		n := testNames(t, func(context.Context, string) ([]string, error) { return c.ips, c.err })

@@ -88,7 +88,7 @@ func TestReadRefuses(t *testing.T) {
 		{"X_ON=maybe", `X_ON: "maybe": use true or false`},
 		{"X_WAIT=5", `X_WAIT: "5": use a time with its unit`},
 		{"X_COUNT=1.5", "X_COUNT"},
-		{"X_SOME=0", `X_SOME: "0": use a whole number from 1 on`},
+		{"X_SOME=0", `X_SOME: "0": use a whole number of at least 1`},
 		{"X_BYTES=64MB", "64MiB"},
 		{"X_BYTES=9223372036854775807KiB", "X_BYTES"},
 		{"X_BYTES=9000000000GiB", "X_BYTES"},
@@ -101,7 +101,7 @@ func TestReadRefuses(t *testing.T) {
 		{"X_PLACE='/data'", "quotes"},
 		{"X_LIST=\"a:1,b:2\"", "quotes"},
 		{"X_ADDRS=\"a=h:1\"", "quotes"},
-		{"X_NAME=$(POD)", "Kubernetes fills in only those that stand earlier"},
+		{"X_NAME=$(POD)", "Kubernetes expands only variables that are defined earlier"},
 		{"X_ADDRS=a=${HOST}:1", "systemd"},
 	} {
 		var got settings

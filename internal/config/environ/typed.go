@@ -16,8 +16,8 @@ import (
 func Value(raw string) (string, error) {
 	text := strings.TrimSpace(raw)
 	if unexpandedVarPattern.MatchString(text) {
-		return "", fmt.Errorf("%q still has a variable in it; Kubernetes fills in only those that stand "+
-			"earlier in the list, as $(NAME), and systemd none in its files", text)
+		return "", fmt.Errorf("%q still has a variable in it; Kubernetes expands only variables that are defined "+
+			"earlier in the list and written as $(NAME), and systemd expands none in environment files", text)
 	}
 	return text, nil
 }
@@ -100,7 +100,7 @@ func CheckNewDir(dir string) error {
 	if _, err := os.Stat(dir); err == nil {
 		return nil
 	}
-	return fmt.Errorf("%w. If you mean this very name, make the directory first", cause)
+	return fmt.Errorf("%w. If you mean exactly this name, create the directory first", cause)
 }
 
 // Intended returns what a shell would have made of a value with a comment or quotes.

@@ -44,7 +44,7 @@ func TestResolver(t *testing.T) {
 				t.Errorf("it waits for %v", took)
 			}
 		}
-		if want("not answered yet", "all:1"); asked.Load() != 1 || g.lookupError("all:1") == nil {
+		if want("not responded yet", "all:1"); asked.Load() != 1 || g.lookupError("all:1") == nil {
 			t.Errorf("%d questions", asked.Load())
 		}
 		look(time.Minute)
