@@ -10,9 +10,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// Two of three machines were replaced, and a program starts with the old list. The member that is
-// left names the others, and the client lives on when that one is replaced as well: each time it
-// knows the members of the day.
+// A client with an outdated address list learns the current members from the one member that it
+// reaches, and keeps working after that member is replaced too.
 func TestMembersNameTheOthers(t *testing.T) {
 	for _, retries := range []int{0, 1} {
 		synctest.Test(t, func(t *testing.T) {
@@ -55,8 +54,8 @@ func TestMembersNameTheOthers(t *testing.T) {
 	}
 }
 
-// The addresses lead to two cells of three members each. Nobody is believed who names the others of
-// his own.
+// A client whose addresses lead to two cells refuses to connect, and trusts the member list of
+// neither cell.
 func TestStrangersNameNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()

@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// KeepAlives that clients send at moments of their own reach a member at few, soon after. Who
-// acknowledges a holding or is short of time does not wait.
+// A client briefly delays KeepAlives so that they reach the member in batches, unless a KeepAlive
+// acknowledges a lock or has a short deadline.
 func TestKeepAlivesFallTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()

@@ -8,8 +8,7 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// The parts of a directory, of any size, make up the list of all of it, for whoever may read it,
-// and end where it ends.
+// The pages of a directory add up to its full listing, for every page size and principal.
 func TestListPartsMakeList(t *testing.T) {
 	m := NewMachine(New("c", 1))
 	openSessions(t, m, 1)

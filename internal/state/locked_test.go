@@ -10,8 +10,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// Goal: Locked gives what a walk over everything gives, in the same order, from any place on.
-// Method: random locks with names that sort in unfortunate ways.
+// Locked lists the locks below a path in order from any starting point, for random names that sort
+// awkwardly.
 func TestLocked(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	m := NewMachine(New("c", 1))

@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// crowd is a state with many locks, of which some are waited for: the higher the number, the
-// longer.
+// crowd returns a state with many locks and 40 elections. Some locks have a waiter, and the higher
+// the lock's number, the longer the wait.
 func crowd(t testing.TB, locks int) *Machine {
 	m := NewMachine(New("c", 1))
 	for id := range uint64(3) {
@@ -34,8 +34,8 @@ func crowd(t testing.TB, locks int) *Machine {
 	return m
 }
 
-// Of many locks those come that somebody waits for, the longest wait first; whoever stands by in an
-// election does not wait.
+// Survey lists contended locks with the longest wait first, does not count an election's standbys
+// as waiting, and filters by a search text.
 func TestSurvey(t *testing.T) {
 	m := crowd(t, 1000)
 	root, _ := m.Publish()
@@ -63,7 +63,7 @@ func TestSurvey(t *testing.T) {
 	}
 }
 
-// Once there are access control lists, names are shown that everybody may read, and no others.
+// Once access control lists exist, Survey shows only the locks that every principal may read.
 func TestSurveyShowsWhatEverybodyReads(t *testing.T) {
 	m := crowd(t, 5)
 	set := func(path, data string) {
@@ -96,6 +96,7 @@ func TestSurveyShowsWhatEverybodyReads(t *testing.T) {
 	}
 }
 
+// BenchmarkSurvey measures a Survey of 100,000 locks, with and without a search text.
 func BenchmarkSurvey(b *testing.B) {
 	m := crowd(b, 100_000)
 	root, _ := m.Publish()

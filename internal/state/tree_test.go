@@ -7,9 +7,7 @@ import (
 	"testing"
 )
 
-// Goal: a tree is a sorted map, and what was frozen stays. Method: writers that go on from each
-// other's trees at random set and delete beside a Go map each; all trees that were ever frozen are
-// compared in the end.
+// A tree behaves like a sorted map under random writes, and its frozen copies never change.
 func TestTree(t *testing.T) {
 	type writer struct {
 		tree tree[int]
@@ -92,7 +90,7 @@ func sameTree(t *testing.T, tree *tree[int], want map[string]int) {
 	}
 }
 
-// form looks at what keeps a tree low and its memory free, and gives its height.
+// form checks that a subtree is balanced and keeps no stale references, and returns its height.
 func form(t *testing.T, n *node[int]) int {
 	t.Helper()
 	if len(n.keys) == 0 || len(n.keys) > fanout {
@@ -118,7 +116,8 @@ func form(t *testing.T, n *node[int]) int {
 	return height + 1
 }
 
-// One operation writes to a tree of 100,000, which is published after every 32.
+// BenchmarkTree measures reads and writes in a tree of 100,000 keys that is published after every
+// 32 writes.
 func BenchmarkTree(b *testing.B) {
 	const n = 100_000
 	var m omap[*entry]

@@ -14,10 +14,10 @@ import (
 	"github.com/chubbygo/chubby/internal/test/iotrace"
 )
 
-// Goal: what a failed sync has left in the kernel's memory only is not taken for durable. Method:
-// on the disk, bolt's files lack the meta page of their newest transaction, which whoever reads
-// them sees. A process opens the directory and writes. Whenever it syncs one of the files the power
-// fails, and the disk has all that was written but meta pages.
+// Open does not treat data as durable that a failed fsync left only in the page cache. The
+// simulated disk lacks the newest meta page of each bolt file, which readers still see. A process
+// opens the directory and writes, and the directory must open after a power cut at each of its
+// syncs.
 func TestFailedSyncIsNotBelieved(t *testing.T) {
 	const name = "CHUBBY_FAILED_SYNC"
 	if dir := os.Getenv(name); dir != "" {

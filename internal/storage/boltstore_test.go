@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// A directory that cannot be made is an error, and soon: some places say of it that what it is in
-// does not exist.
+// Creating the data directory returns an error for an impossible path or a dangling symbolic link.
+// It must not loop where the system claims that the parent is missing, as in /proc.
 func TestDirCannotBeMade(t *testing.T) {
 	impossible := "/proc/chubby/a"
 	switch runtime.GOOS {

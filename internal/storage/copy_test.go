@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// A copy opens as the node that it was made of, which is untouched. There is none of a node that
-// runs.
+// Copy makes an identical directory that opens as the same node, and refuses a running node or an
+// existing target.
 func TestCopy(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "node")

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// What Close notes is there at the next start, until something else is noted. Sessions of another
-// epoch are none of this cell.
+// The store returns the sessions from the last NoteEnded after a restart, and forgets them in a new
+// epoch.
 func TestNoteEnded(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)

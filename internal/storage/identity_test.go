@@ -5,8 +5,7 @@ import (
 	"testing"
 )
 
-// A later release has added a field to the record that says who the node is, in the same format.
-// Its user goes back to this release, which must open the node.
+// Open accepts an identity record with a field from a later release, so that a downgrade works.
 func TestIdentityOfLaterRelease(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)

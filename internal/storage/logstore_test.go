@@ -9,9 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The first entries that a new node was sent reach its raft after a snapshot that covers them. Raft
-// stores them, and then what follows the snapshot. That must not stop the node, or leave a log with
-// a gap.
+// A new node keeps running with a gapless log when the first log entries arrive after a snapshot
+// that already covers them.
 func TestFirstEntriesAfterSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := places(t)["memory"]

@@ -13,9 +13,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Goal: no call of a running node waits for the disk in mapped memory, where it would hold up the
-// whole process. Method: the kernel forgets what it has of the file, and then counts the pages that
-// it has to fetch for this thread while that touches memory.
+// No store operation causes a major page fault in memory-mapped files, because such a fault can
+// stall the whole process. The test evicts the files from the page cache and counts the faults of
+// its thread.
 func TestNoCallWaitsInMappedMemory(t *testing.T) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

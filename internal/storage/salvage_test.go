@@ -14,10 +14,8 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// Goal: of damaged data Recover takes all that can be read, and until it is done nothing has
-// changed. Method: each thing that a node needs is damaged in turn. Open refuses it and names
-// Recover, before and after a Recover that died; what that finds is a beginning of what was there,
-// and what it leaves opens.
+// Recover keeps the newest readable snapshot and the entries up to the first damaged entry. Open
+// refuses the directory and names Recover until a Recover has run to its end.
 func TestRecoverTakesWhatCanBeRead(t *testing.T) {
 	flip := func(b []byte) []byte { b[len(b)-1] ^= 1; return b }
 	gone := func([]byte) []byte { return nil }
@@ -100,7 +98,7 @@ func succession(index uint64) Succession {
 	}}
 }
 
-// What is wrong among entries that a snapshot covers costs nothing but those.
+// Open accepts a damaged entry that a snapshot covers, and drops only the log up to that entry.
 func TestDamageOfCoveredEntry(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
@@ -135,7 +133,8 @@ func TestDamageOfCoveredEntry(t *testing.T) {
 	})
 }
 
-// A journal that was lost or damaged matters as far as log.db may lack what it had.
+// Open refuses a lost or damaged journal of a killed node if entries may be missing, and Recover
+// keeps the entries that are left.
 func TestJournalNeeded(t *testing.T) {
 	header := func(path string) error {
 		b, err := os.ReadFile(path)

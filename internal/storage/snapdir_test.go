@@ -58,8 +58,8 @@ func closeStore(t *testing.T, s *Store) {
 	}
 }
 
-// A directory goes to and fro between this release and an earlier one, which keeps several
-// snapshots in snap.db, incomplete ones too. Each finds the newest snapshot of the other.
+// This release and an earlier release each find the other's newest snapshot across upgrades and
+// downgrades. The earlier release keeps several snapshots in snap.db, including incomplete ones.
 func TestSnapshotsOfEarlierReleases(t *testing.T) {
 	p := places(t)["dir"]
 	closeStore(t, p.founded(t))
@@ -101,7 +101,8 @@ func TestSnapshotsOfEarlierReleases(t *testing.T) {
 	wantStored(t, s, 1)
 }
 
-// A file beside snap.db never keeps a node from opening, and never counts as the newest snapshot.
+// Open succeeds and uses snap.db when the file of the older snapshot is damaged, missing, a
+// duplicate or newer than snap.db.
 func TestOlderSnapshotFiles(t *testing.T) {
 	t.Parallel()
 	for name, harm := range map[string]func(newest, older string) error{
@@ -142,8 +143,8 @@ func TestOlderSnapshotFiles(t *testing.T) {
 	}
 }
 
-// snap.db is lost. Open refuses the node and removes nothing, and Recover goes on from the older
-// snapshot.
+// When the snapshot in snap.db is lost, Open refuses the directory and Salvage recovers from the
+// older snapshot.
 func TestSalvageOfOlderFile(t *testing.T) {
 	p := places(t)["dir"]
 	s := p.founded(t)
@@ -163,8 +164,8 @@ func TestSalvageOfOlderFile(t *testing.T) {
 	}
 }
 
-// A Recover dies between the snapshot of the new epoch, which is much smaller, and the identity.
-// The old snapshot still counts.
+// The store keeps the old snapshot if Recover fails after it wrote the new epoch's much smaller
+// snapshot and before it wrote the identity.
 func TestNewEpochKeepsOldSnapshot(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
@@ -184,8 +185,8 @@ func TestNewEpochKeepsOldSnapshot(t *testing.T) {
 	})
 }
 
-// A node's directory is removed while it runs, and another node begins there and is closed. At its
-// next snapshot the first node must stop, and leave the other one's files alone.
+// A node whose directory was removed or replaced stops at its next snapshot, and does not touch the
+// files of the node that now uses the path.
 func TestSnapshotsOfReplacedDirectory(t *testing.T) {
 	for name, again := range map[string]bool{"removed": false, "replaced": true} {
 		t.Run(name, func(t *testing.T) {
@@ -226,10 +227,9 @@ func trySnapshot(s *Store, index uint64) error {
 	return k.Close()
 }
 
-// Goal: no power failure costs a snapshot that was reported complete, or the one before it, also
-// after a sync that failed. Method: a process with two snapshots writes two more, and says which
-// are complete. After each sync and each change of a name the disk has none of the unsynced bytes,
-// and each subset of the unsynced names. Then each sync of the third snapshot fails in turn.
+// No power cut loses the last completed snapshot or its predecessor, even after a failed fsync. The
+// test traces a process that writes four snapshots, and cuts the power after each sync and rename
+// with each subset of the unsynced names. Then each sync of the third snapshot fails in turn.
 func TestSnapshotPowerCut(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -349,8 +349,8 @@ func cutSnapshots(t *testing.T, disk *iotrace.Disk, dir string, complete []uint6
 	}
 }
 
-// Open does not write to a snapshot file of this release. It writes the meta pages of one that an
-// earlier release has changed in place, because a sync of that release may have failed.
+// Open does not write to a snapshot file of this release. Open rewrites the meta pages of a file
+// that an earlier release changed in place, because that release's fsync may have failed.
 func TestSnapshotFileIsWrittenOnce(t *testing.T) {
 	p := places(t)["dir"]
 	s := p.founded(t)

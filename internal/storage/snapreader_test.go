@@ -13,7 +13,7 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// crowdedFile cannot be opened before a certain time.
+// crowdedFile fails with EMFILE until the given time.
 type crowdedFile struct {
 	snapFile
 	until time.Time
@@ -26,8 +26,8 @@ func (f crowdedFile) readChunk(id string, number uint64) ([]byte, error) {
 	return f.snapFile.readChunk(id, number)
 }
 
-// A reader waits for a descriptor, but neither for ever nor while the node stops. The store lives
-// on.
+// A snapshot reader waits for a free file descriptor until a timeout or until the node stops, and
+// the store does not fail.
 func TestSnapshotIsReadAfterAShortage(t *testing.T) {
 	for name, c := range map[string]struct {
 		lasts, stops, waits time.Duration

@@ -9,9 +9,8 @@ import (
 	"github.com/chubbygo/chubby/internal/base/sum"
 )
 
-// A snapshot is written in pieces of any size, and its sum is that of the whole: on every machine,
-// or a node could not read what it wrote itself, nor a member what it was sent. Some
-// implementations fail when the last piece just fills their buffer.
+// A snapshot's checksum is the same for any sizes of the writes. Some hash implementations get this
+// wrong when a write exactly fills their buffer.
 func TestSnapshotSumOfPieces(t *testing.T) {
 	p := places(t)["memory"]
 	s := p.founded(t)

@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 )
 
-// Connections get their handshakes in the order in which they came, and nobody is sent away for
-// somebody else. One host leaves room for others, and members do not wait.
+// Connections get handshake slots in arrival order, except that one host cannot take all slots and
+// members never wait.
 func TestHandshakeQueue(t *testing.T) {
 	for name, c := range map[string]struct {
 		come  string // hosts, in order; m is that of a member
@@ -57,7 +57,7 @@ func TestHandshakeQueue(t *testing.T) {
 	}
 }
 
-// Who cannot even wait is one of the host that has the most in line, and never who is next.
+// A full handshake queue drops a connection of the busiest host.
 func TestHandshakeQueueIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHandshakeQueue(1)

@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// Clients that have nothing to say do not say so all at once: their member's heartbeats would wait
-// behind thousands. Each has a moment that stays its own, at which the cell is awake.
+// Idle clients send their stream keepalives at different times, so that the member's heartbeats do
+// not queue behind thousands of keepalives.
 func TestSignsOfLifeAreSpread(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients = 1000

@@ -9,7 +9,7 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// Only servers of the configuration that were asked and cannot be reached are missing.
+// Missing names only servers that are in the configuration and that this node has failed to reach.
 func TestMissing(t *testing.T) {
 	net := memnet.New()
 	x := newTestTransport(t, net, "n1", nil)

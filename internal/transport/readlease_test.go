@@ -12,8 +12,9 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A vote waits for the read lease of who asks for it and for that of who is asked, a pre-vote for
-// neither. Nothing is promised while raft decides a vote, also when the candidate has given up.
+// A vote waits until the read leases promised by the candidate and by the voter have expired, and a
+// pre-vote does not wait. The voter promises no new lease while raft decides the vote, even if the
+// candidate has disconnected.
 func TestVotesWaitForReadLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, clock := memnet.New(), clock.Time()

@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// testNames looks names up with ask, whose goroutines end with the test.
+// testNames returns a resolver that looks up DNS names with ask. Its goroutines exit with the test.
 func testNames(t *testing.T, ask func(ctx context.Context, host string) ([]string, error)) *resolver {
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
@@ -23,8 +23,8 @@ func testNames(t *testing.T, ask func(ctx context.Context, host string) ([]strin
 	return &resolver{ctx: ctx, tryGo: func(f func()) bool { wg.Go(f); return true }, lookupHost: ask}
 }
 
-// Names take 6 s, and each attempt gives up after 2 s. The look-up that the first one began serves
-// the last one.
+// A DNS lookup continues after its caller times out, so a later attempt gets the result without a
+// second query.
 func TestLookupOutlivesItsCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked := 0
@@ -63,7 +63,7 @@ func TestLookupOutlivesItsCaller(t *testing.T) {
 	})
 }
 
-// closed is a connection that tells of its end.
+// closed is a connection that reports its address on ended when it is closed.
 type closed struct {
 	net.Conn
 	ended chan string
@@ -72,8 +72,8 @@ type closed struct {
 
 func (c closed) Close() error { c.ended <- c.addr; return nil }
 
-// The first address that answers counts, whatever comes before it in the list. A connection that
-// comes too late is closed.
+// A dial to several addresses returns the first connection that succeeds, and closes connections
+// that succeed later.
 func TestRaceOfAddresses(t *testing.T) {
 	refused := errors.New("refused")
 	for _, test := range []struct {
@@ -133,14 +133,15 @@ func TestRaceOfAddresses(t *testing.T) {
 	})
 }
 
-// listener listens nowhere, at an address.
+// listener is a net.Listener that has an address and accepts no connections.
 type listener struct{ at string }
 
 func (l listener) Accept() (net.Conn, error) { return nil, net.ErrClosed }
 func (l listener) Close() error              { return nil }
 func (l listener) Addr() net.Addr            { return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(l.at)) }
 
-// Who founds a cell must ask everybody whom the name tells of, and each machine once.
+// Resolve returns one address for each machine behind a DNS name, because bootstrap must ask every
+// machine exactly once.
 func TestNamesOfAll(t *testing.T) {
 	many := make([]string, maxResolvedAddrs+1)
 	for i := range many {
@@ -175,8 +176,8 @@ func TestNamesOfAll(t *testing.T) {
 	}
 }
 
-// A name service that hangs is asked once, and keeps its caller no longer than that wants to wait.
-// What it says in the end is used.
+// While a DNS server hangs, Resolve sends only one query, returns at the caller's deadline, and
+// uses the late response in a later call.
 func TestNameServiceHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64

@@ -10,8 +10,7 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// Everybody comes back at once, and has begun to speak before the first one is served: nobody is
-// sent away, whoever else comes.
+// A node serves every connection of a reconnect burst that exceeds its limit of pending handshakes.
 func TestCrowd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()

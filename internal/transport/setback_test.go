@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Logs become shorter without a fault when another leader deletes what was never committed. Nobody
-// loses a disk for that.
+// The Raft leader reports a follower as rolled back if the follower lacks entries that it must
+// have, but not if another leader may have truncated uncommitted entries.
 func TestForgot(t *testing.T) {
 	p := &peer{t: new(Transport)}
 	p.recordSend(&raft.AppendEntriesRequest{Term: 3})
@@ -41,7 +41,8 @@ type raftInTerm struct {
 
 func (r *raftInTerm) CurrentTerm() uint64 { return r.term }
 
-// Beyond its term a leader counts on those acknowledged entries that were committed in that term.
+// In a later term, the Raft leader expects a follower to keep only the acknowledged entries that
+// were committed in the term of the acknowledgement.
 func TestCommittedEntriesAreOwedInLaterTerms(t *testing.T) {
 	p, r := &peer{t: new(Transport)}, &raftInTerm{term: 3}
 	var view raftView = r
@@ -57,6 +58,8 @@ func TestCommittedEntriesAreOwedInLaterTerms(t *testing.T) {
 	}
 }
 
+// The transport detects an AppendEntries request whose terms contradict the last entry of the
+// snapshot.
 func TestContradicts(t *testing.T) {
 	const index, term = 10, 3 // the end of the snapshot
 	for _, c := range []struct {

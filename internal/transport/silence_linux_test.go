@@ -9,9 +9,9 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// A process says nothing for twice the stream's timeout, while its kernel acknowledges. The stream
-// stays open, so a call that was sent on it gets its answer. Only real sockets acknowledge, so the
-// silence is real time; a slow machine only makes it longer.
+// A stream stays open and its call succeeds while the peer process stalls for twice the timeout, as
+// long as the peer's kernel acknowledges data. Only real sockets acknowledge, so the test runs in
+// real time.
 func TestStreamOutlastsBusyProcess(t *testing.T) {
 	t.Parallel()
 	var busy hook.Gate

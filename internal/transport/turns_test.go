@@ -13,8 +13,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A client waits for its turn at two members. When it comes at one the other is left, before that
-// has done anything, and what was begun is finished however late it began.
+// A client that queues for a handshake at two members drops one connection as soon as the other
+// member responds, and finishes that handshake even if it started late.
 func TestTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()
@@ -73,8 +73,8 @@ func TestTurns(t *testing.T) {
 	})
 }
 
-// A few handshakes of a crowd compute at a time, so that raft gets a processor soon, and those of
-// members do not wait behind them.
+// A node computes only a few TLS handshakes of clients at a time, so that raft gets CPU. The
+// handshake of a member skips that queue.
 func TestHands(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const crowd, computing, took = 20, 2, 10 * time.Millisecond

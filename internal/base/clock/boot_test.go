@@ -5,6 +5,8 @@ import (
 	"testing"
 )
 
+// BootID returns the same value on each call, and an empty string on systems other than Linux and
+// macOS.
 func TestBootID(t *testing.T) {
 	id := BootID()
 	if again := BootID(); again != id {

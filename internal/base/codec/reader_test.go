@@ -10,6 +10,7 @@ import (
 
 var errTest = errors.New("malformed")
 
+// A Reader reports an error for truncated, oversized, non-canonical or leftover input.
 func TestReaderRefuses(t *testing.T) {
 	for name, c := range map[string]struct {
 		input string
@@ -36,6 +37,7 @@ func TestReaderRefuses(t *testing.T) {
 	}
 }
 
+// After an error, a Reader returns zero values and End reports that first error.
 func TestFirstErrorStays(t *testing.T) {
 	var r Reader
 	r.Reset([]byte("abc"), errTest)

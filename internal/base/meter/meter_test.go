@@ -7,6 +7,8 @@ import (
 	"time"
 )
 
+// The Durations histogram counts observations in ascending cumulative buckets, and a negative
+// duration as zero.
 func TestDurations(t *testing.T) {
 	var h Durations
 	for _, d := range []time.Duration{-time.Second, 0, 100 * time.Microsecond, 101 * time.Microsecond, 100 * time.Millisecond, time.Hour} {
@@ -33,7 +35,7 @@ func TestDurations(t *testing.T) {
 	}
 }
 
-// A random life, compared with a list of all that happened.
+// LastHour and LastMinute agree with a complete list of random events.
 func TestLately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		type event struct {
@@ -84,7 +86,8 @@ func TestLately(t *testing.T) {
 	})
 }
 
-// A minute without writes is one with none if somebody counted, and else it is not known.
+// Minutes reports the writes and latencies of each minute of the last hour, and omits minutes in
+// which Add was not called.
 func TestMinutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var m Minutes
@@ -118,6 +121,7 @@ func TestMinutes(t *testing.T) {
 	})
 }
 
+// BenchmarkObserve measures recording one duration in a histogram and in a Slowest.
 func BenchmarkObserve(b *testing.B) {
 	var h Durations
 	var s Slowest

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// play looks at a state each second for as long as it lasts, and gives the times at which it was
-// told of.
+// play checks a State once a second for the given duration, and returns the times at which the
+// State asked for a log line.
 func play(s *State, from time.Time, lasts time.Duration) (told []time.Duration) {
 	for d := 2 * time.Second; d <= lasts; d += time.Second {
 		if s.Lasts(from.Add(d), d) {
@@ -22,6 +22,8 @@ func play(s *State, from time.Time, lasts time.Duration) (told []time.Duration) 
 	return told
 }
 
+// A lasting condition is logged at once, after a minute, after ten minutes and then hourly, and its
+// end is logged once.
 func TestState(t *testing.T) {
 	var s State
 	if s.Ends() {
@@ -44,7 +46,8 @@ func TestState(t *testing.T) {
 	}
 }
 
-// A state that comes and goes is told a few times, and then once a minute, each time with its end.
+// A flapping condition is logged about once a minute after an initial burst, each time together
+// with its end.
 func TestStateFlaps(t *testing.T) {
 	var s State
 	start := time.Now()
@@ -68,8 +71,8 @@ func TestStateFlaps(t *testing.T) {
 	}
 }
 
-// In no hour more passes than a minute's worth each and one burst, and a minute after a refusal
-// something passes.
+// A Budget allows at most 60 events and one burst in any hour, and always allows an event a minute
+// after a refusal.
 func TestBudget(t *testing.T) {
 	for seed := range uint64(20) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
@@ -101,6 +104,8 @@ func TestBudget(t *testing.T) {
 	}
 }
 
+// The rate-limited logger drops repeated lines and later reports their number, but passes debug
+// lines and Unlimited lines.
 func TestLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out strings.Builder

@@ -7,7 +7,8 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// Calls that are refused at once reach nothing else that could count them.
+// Calls counts each call that it refuses with ErrOverloaded, because no other component sees those
+// calls.
 func TestBusyIsCounted(t *testing.T) {
 	var c Calls
 	began := 0

@@ -6,6 +6,8 @@ import (
 	"time"
 )
 
+// The adaptive timeout grows with recent slow responses up to its maximum, and later returns to its
+// minimum.
 func TestPatience(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ms = time.Millisecond

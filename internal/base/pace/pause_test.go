@@ -6,6 +6,7 @@ import (
 	"time"
 )
 
+// The retry pause doubles from Min to Max with up to 25% jitter, and Reset starts it over.
 func TestPause(t *testing.T) {
 	p := Pause{Min: 3 * time.Millisecond, Max: 20 * time.Millisecond}
 	for round := range 2 {
@@ -19,8 +20,8 @@ func TestPause(t *testing.T) {
 	}
 }
 
-// Whoever waits for Together again and again meets those who wait for a multiple or a part of it,
-// whenever each began.
+// Together aligns periodic waits to multiples of their interval, so that timers that started at
+// different times fire together.
 func TestTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()

@@ -10,7 +10,8 @@ import (
 
 const text = "The quick brown fox jumps over the lazy dog, and over what it guards."
 
-// These sums are in files and in the hash that members compare: they must never change.
+// The checksums keep their known values, because they are stored in files and compared between
+// members.
 func TestSums(t *testing.T) {
 	const seed = 0x0123456789abcdef
 	for _, c := range []struct {
@@ -38,7 +39,8 @@ func TestSums(t *testing.T) {
 	}
 }
 
-// However a text is cut into pieces, and wherever it lies in memory, its sum is that of the whole.
+// The streaming checksum equals the checksum of the whole input, for any write sizes and memory
+// alignment.
 func TestSumOfPieces(t *testing.T) {
 	long := []byte(text + text)
 	d := New()
@@ -69,8 +71,8 @@ func TestSumOfPieces(t *testing.T) {
 	}
 }
 
-// Blocks that are prepared give the same sums here as memory that the library reads by itself, so a
-// test on one machine looks at the code for others.
+// The portable checksum code gives the same results as the native code, so that one machine tests
+// the code for other architectures.
 func TestSumOfPrepared(t *testing.T) {
 	if xxhash.Backend == "GoSafe" {
 		t.Skip("this library reads bytes, for which nothing is prepared")

@@ -17,7 +17,7 @@ import (
 
 const lease = 150 * time.Millisecond
 
-// leader grants everything, and counts what it is asked.
+// leader is a fake Raft leader that grants every cache request and counts the requests.
 type leader struct {
 	mu    sync.Mutex
 	asked map[wire.Kind]int
@@ -96,8 +96,8 @@ func fill(t *testing.T, k *Cache, path string) {
 	t.Fatalf("%s is never kept", path)
 }
 
-// Who reads on and on never waits. Who stops costs nobody anything soon: no renewal, no question
-// that waits. Then it begins again.
+// A cache renews its lease while it is read, stops contacting the Raft leader when it is idle, and
+// restarts at the next read.
 func TestRests(t *testing.T) {
 	inBubble(t, func(t *testing.T, k *Cache, l *leader) {
 		for round := range 3 {
@@ -122,7 +122,7 @@ func TestRests(t *testing.T) {
 	})
 }
 
-// What the leader has dropped is gone before it is told so, and is not read again from here.
+// A cache drops only the key that the Raft leader invalidates, and Drop empties the whole cache.
 func TestDrops(t *testing.T) {
 	inBubble(t, func(t *testing.T, k *Cache, l *leader) {
 		fill(t, k, "/f")
@@ -140,7 +140,8 @@ func TestDrops(t *testing.T) {
 	})
 }
 
-// A leader that cannot be asked any more is left, and what it let be kept with it.
+// A cache drops all keys when a request to the Raft leader fails, and fills again when the leader
+// is back.
 func TestLosesLeader(t *testing.T) {
 	inBubble(t, func(t *testing.T, k *Cache, l *leader) {
 		fill(t, k, "/f")

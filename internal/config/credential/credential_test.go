@@ -17,6 +17,8 @@ import (
 	"unicode/utf16"
 )
 
+// Secret ignores a trailing newline and refuses a short secret, and NewSecret returns a different
+// secret each time.
 func TestSecret(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "secret")
 	secret := NewSecret()
@@ -39,7 +41,7 @@ func TestSecret(t *testing.T) {
 	}
 }
 
-// certificate makes one that signs for itself, in PEM.
+// certificate returns a self-signed certificate and its key, in PEM.
 func certificate(t *testing.T, name string) (cert, key []byte) {
 	t.Helper()
 	public, private, err := ed25519.GenerateKey(rand.Reader)
@@ -58,8 +60,8 @@ func certificate(t *testing.T, name string) (cert, key []byte) {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})
 }
 
-// Files in PEM mean the same however they were saved. A certificate that is overlooked, the first
-// of two authorities say, is found out when a node with the other one is refused.
+// TLS loads the key pair and every CA from PEM files that were saved with a byte-order mark or as
+// UTF-16.
 func TestTLSFilesAsSaved(t *testing.T) {
 	dir := t.TempDir()
 	cert, key := certificate(t, "n1")

@@ -31,6 +31,8 @@ func (s *settings) vars() []Var {
 	}
 }
 
+// Read parses each type of environment variable, and ignores unrelated variables and those that
+// Kubernetes adds for Services.
 func TestRead(t *testing.T) {
 	for _, c := range []struct {
 		env  string
@@ -79,7 +81,8 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// What is not understood is named, and so is the cure.
+// Read names every unknown or malformed variable and suggests a fix, but does not print the value
+// of an unknown variable.
 func TestReadRefuses(t *testing.T) {
 	for _, c := range []struct{ env, text string }{
 		{"X_NAMES=a", "X_NAMES: there is no such setting; is it X_NAME?"},

@@ -6,6 +6,8 @@ import (
 	"time"
 )
 
+// CheckLiteral refuses a value with leftover quotes, a comment, an unexpanded variable or a tilde,
+// and accepts ordinary paths.
 func TestCheckLiteral(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                        "",
@@ -31,6 +33,7 @@ func TestCheckLiteral(t *testing.T) {
 	}
 }
 
+// NearMiss suggests the intended name for a typo, and nothing for an unrelated name.
 func TestNearMiss(t *testing.T) {
 	names := []string{"ADDRS", "CELL", "SECRET_FILE", "KEY", "CA", "PEERS", "TIMEOUT"}
 	for typed, want := range map[string]string{
@@ -44,6 +47,7 @@ func TestNearMiss(t *testing.T) {
 	}
 }
 
+// ParseDuration accepts a leading number of days, and refuses malformed or overflowing durations.
 func TestParseDuration(t *testing.T) {
 	for text, want := range map[string]time.Duration{
 		"90s": 90 * time.Second, "30d": 720 * time.Hour, "1.5d": 36 * time.Hour, "1d12h": 36 * time.Hour,
@@ -60,7 +64,7 @@ func TestParseDuration(t *testing.T) {
 	}
 }
 
-// Every text that package time takes means the same here.
+// ParseDuration agrees with time.ParseDuration on every text that time.ParseDuration accepts.
 func FuzzParseDuration(f *testing.F) {
 	f.Add("1d12h")
 	f.Add("1h30m")

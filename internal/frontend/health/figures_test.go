@@ -8,7 +8,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// The next step is about the disk that is full, also if others are short, shorter or slow.
+// The report's next step names the disk that refuses writes, even if other disks are slow or have
+// less free space.
 func TestNextNamesTheFullDisk(t *testing.T) {
 	f := healthy(3)
 	f.status(0).DiskFree, f.status(0).SlowestWrite = 200<<20, 2*time.Second

@@ -15,7 +15,7 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// TestStrangers has members answer anything at all: there is a page, and it moves no cursor.
+// Judge produces a report without control characters for arbitrary responses of members.
 func TestStrangers(t *testing.T) {
 	const seed = 1
 	rnd := rand.New(rand.NewPCG(seed, 0))
@@ -58,7 +58,7 @@ func TestStrangers(t *testing.T) {
 	}
 }
 
-// TestAnswersInAnyOrder: who is asked first, or twice, changes nothing.
+// The report is the same when the members' responses are reordered or duplicated.
 func TestAnswersInAnyOrder(t *testing.T) {
 	f := healthy(5)
 	f.lose(refused, time.Minute, 3)
@@ -74,8 +74,8 @@ func TestAnswersInAnyOrder(t *testing.T) {
 	}
 }
 
-// TestOtherSpelling: a member that is down is no second trouble because the caller knows it by
-// another address.
+// An unreachable member causes one finding, even if the caller probed it at another address than
+// the cell has for it.
 func TestOtherSpelling(t *testing.T) {
 	f := healthy(3)
 	f.lose(refused, time.Minute, 2)
@@ -86,8 +86,8 @@ func TestOtherSpelling(t *testing.T) {
 	}
 }
 
-// TestDeposedLeader: who was cut off and still believes to lead does not count against those who
-// know better.
+// The report shows only the Raft leader of the newest term, even if a partitioned member still
+// claims to lead.
 func TestDeposedLeader(t *testing.T) {
 	f := healthy(3)
 	cut := f.status(2)
@@ -99,8 +99,8 @@ func TestDeposedLeader(t *testing.T) {
 	}
 }
 
-// A node that has just been taken in knows its leader, and no member yet. Its page must not say
-// that the next machine may be replaced.
+// A newly admitted node that knows no members yet reports a partial view, so that no operator
+// replaces the next machine too early.
 func TestNewcomerDoesNotKnowTheCell(t *testing.T) {
 	r := Judge([]chubby.Probed{{Addr: "web-2:8900", Status: chubby.Status{
 		ID: "web-2", Cell: "orders", CellID: "c0ffee", Role: chubby.RoleNonvoter, LeaderID: "web-0", Term: 7,
@@ -110,6 +110,7 @@ func TestNewcomerDoesNotKnowTheCell(t *testing.T) {
 	}
 }
 
+// Quote produces a printable command line that bash splits into the original words.
 func TestQuote(t *testing.T) {
 	words := []string{"web-2", "", "a b", "it's", `\`, "$HOME", "*", "\u202e", "a\nb", "é", "\xff1", "~", "#x", "a=b", "-r"}
 	line := Quote(words...)
@@ -126,6 +127,8 @@ func TestQuote(t *testing.T) {
 	}
 }
 
+// The formatting helpers print durations, sizes and lists of names in short form, and escape
+// control characters.
 func TestWords(t *testing.T) {
 	for _, test := range []struct{ got, want string }{
 		{formatDuration(-time.Second), "0 ms"}, {formatDuration(4 * time.Millisecond), "4 ms"}, {formatDuration(59*time.Second + 999*time.Millisecond), "59s"},

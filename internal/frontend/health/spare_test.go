@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// A voter does not answer the probe, and the cell leader has heard from it a moment ago. The voter
-// counts only as long as the leader counts it.
+// When a voter fails the probe but the Raft leader heard from it recently, the summary uses the
+// leader's count of tolerated failures.
 func TestUnprobedVoterCountsByTheLeader(t *testing.T) {
 	for tolerated, want := range []string{"none may fail", "one may fail"} {
 		f := healthy(3)
@@ -22,7 +22,8 @@ func TestUnprobedVoterCountsByTheLeader(t *testing.T) {
 	}
 }
 
-// The followers still name a cell leader whose port refuses connections. That leader is no spare.
+// The summary does not say that one member may fail when the Raft leader refuses connections and
+// the followers still name it.
 func TestCrashedLeaderIsNoSpare(t *testing.T) {
 	f := healthy(3)
 	f.answers[0] = chubby.Probed{Addr: f.answers[0].Addr, Err: syscall.ECONNREFUSED}
@@ -31,7 +32,8 @@ func TestCrashedLeaderIsNoSpare(t *testing.T) {
 	}
 }
 
-// The line about the witness tells of a failing register at once, before that becomes a finding.
+// The status line of the witness shows a register error at once, before the error becomes a
+// finding.
 func TestWitnessLineTellsOfFirstFailure(t *testing.T) {
 	f := twoNodes()
 	for i := range 2 {

@@ -12,8 +12,8 @@ import (
 	"github.com/chubbygo/chubby/internal/storage"
 )
 
-// Whoever asks a survivor's store for the members has changed nothing, and Recover takes it as
-// before.
+// Inspect returns the members from a stopped node's directory without changing it, and refuses a
+// directory that is in use.
 func TestInspect(t *testing.T) {
 	p := remainsIn(t)["dir"]
 	survivor(t, p)
@@ -36,8 +36,8 @@ func TestInspect(t *testing.T) {
 	wantRecovered(t, standingOf(t, p))
 }
 
-// The members can be read where Open refuses the directory, and it is as damaged afterwards:
-// Recover takes as much of it.
+// Inspect returns the members from a damaged directory that Open refuses, and Recover still works
+// afterwards.
 func TestInspectDamaged(t *testing.T) {
 	for name, damage := range map[string]func(b []byte){
 		"one of bolt's two first pages": func(b []byte) { clear(b[:4096]) },
@@ -80,7 +80,7 @@ func TestInspectDamaged(t *testing.T) {
 	}
 }
 
-// Verify takes what Restore takes, and refuses what it refuses.
+// Verify accepts an intact backup, and refuses a backup that is changed or truncated at any byte.
 func TestVerify(t *testing.T) {
 	b := backedUp(t)
 	got, err := Verify(bytes.NewReader(b))

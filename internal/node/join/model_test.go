@@ -14,9 +14,10 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// A world of three nodes that found a cell: a has the smallest ID. Disks are numbered; a lost one
-// is followed by the next. Answers are as old as they like to be: a node judges by what it heard
-// since it judged last. internal/test/robust/fresh searches far more.
+// world is one state of three nodes that bootstrap a cell, of which a has the smallest ID. Disks
+// are numbered, and a lost disk is replaced by the next number. Responses can be arbitrarily old: a
+// node decides on what it heard since its last decision. internal/test/robust/fresh searches far
+// more states.
 type world struct {
 	at    [3]seat
 	heard [3][3]seat // by whom, of whom; without a disk: silent
@@ -25,7 +26,7 @@ type world struct {
 	lost  uint8      // disks
 }
 
-// seat is how a node stands.
+// seat is the bootstrap state of one node.
 type seat struct {
 	disk  uint8
 	saved list
@@ -152,8 +153,8 @@ func (w world) next(faults uint8) (all []world) {
 	return all
 }
 
-// spare reports whether disk i may be lost without a person's help: most disks of no list to which
-// most are bound go.
+// spare reports whether the cell can lose disk i without an operator's help. It cannot if the loss
+// leaves a list to which a quorum is bound without that quorum.
 func (w *world) spare(i int) bool {
 	for _, s := range w.at {
 		here, left := 0, 0
@@ -172,7 +173,7 @@ func (w *world) spare(i int) bool {
 	return true
 }
 
-// count looks whether most of a list run by it.
+// count records l as a cell if a quorum of its disks runs raft with it.
 func (w *world) count(l list) {
 	have := 0
 	for i, s := range w.at {
@@ -189,9 +190,8 @@ func (w *world) count(l list) {
 	}
 }
 
-// Goal: whatever a node hears when, and whichever disk is lost, there is one cell, and all get into
-// it from wherever they are. Method: all worlds that can be reached, judged by the rules that nodes
-// go by.
+// Three nodes never bootstrap two cells and can always end up in one, for any order of responses
+// and the loss of any one disk. The test explores all reachable states with the real rules.
 func TestFoundingModel(t *testing.T) {
 	for _, faults := range []uint8{0, 1} {
 		first := world{at: [3]seat{{disk: 1}, {disk: 1}, {disk: 1}}}

@@ -31,8 +31,7 @@ type testNetwork struct {
 	lookups int
 }
 
-// node is a registrar with all that it has to do with. It is also its disk and its part in the
-// cell.
+// node is a Registrar together with fakes of its disk, network and cell.
 type node struct {
 	*Registrar
 	town *testNetwork
@@ -257,8 +256,8 @@ func (n *node) ops() (ops []wire.MemberOp) {
 	return ops
 }
 
-// As long as the name service fails, a name may lead to this node and stand for others too, who are
-// in a cell.
+// A node does not bootstrap while DNS lookups fail, because the DNS name may also lead to members
+// of an existing cell.
 func TestFoundsNothingBesideUnknownNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &testNetwork{unnamed: errors.New("server misbehaving")}
@@ -280,7 +279,8 @@ func TestFoundsNothingBesideUnknownNames(t *testing.T) {
 	})
 }
 
-// Three nodes found one cell, whichever comes first, as soon as all are there.
+// Three nodes with the same Peers bootstrap one cell as soon as the last node is up, and not
+// before.
 func TestFound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)
@@ -309,8 +309,8 @@ func TestFound(t *testing.T) {
 	})
 }
 
-// A node whose addresses lead to two cells joins neither, and says which they are; when one has
-// gone it joins the other.
+// A node whose addresses lead to two cells joins neither and names both, and joins the remaining
+// cell when the other is gone.
 func TestJoinRefusesTwoCells(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)
@@ -345,8 +345,8 @@ func TestJoinRefusesTwoCells(t *testing.T) {
 	})
 }
 
-// A node that comes with a new disk to a cell that was founded with its old one asks to be taken
-// in, and tells what the leader says to that.
+// A node that lost the disk with which it bootstrapped asks the cell for admission, and reports the
+// Raft leader's reason for waiting.
 func TestFoundedWithoutThisDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)
@@ -372,7 +372,7 @@ func TestFoundedWithoutThisDisk(t *testing.T) {
 	})
 }
 
-// inCell is a node of a cell that a leads, as raft sees it.
+// inCell returns a member n and its Raft leader a.
 func inCell(t *testing.T, w *testNetwork, suffrage raft.ServerSuffrage, wish bool) (n, lead *node) {
 	t.Helper()
 	lead = w.open(t, Config{ID: "a"})
@@ -386,7 +386,8 @@ func inCell(t *testing.T, w *testNetwork, suffrage raft.ServerSuffrage, wish boo
 	return n, lead
 }
 
-// What a node asks for depends on how it stands.
+// A healthy voter sends no membership requests until a check is triggered, and a nonvoter that
+// wants a vote asks for it.
 func TestKeep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, lead := inCell(t, new(testNetwork), raft.Voter, true)
@@ -409,7 +410,8 @@ func TestKeep(t *testing.T) {
 	})
 }
 
-// A node leaves by the word of the leader and by no other, and its disk knows first.
+// A node leaves the cell and records its removal only when the Raft leader confirms the removal,
+// not because of its own log.
 func TestRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, lead := inCell(t, new(testNetwork), raft.Voter, false)
@@ -437,7 +439,8 @@ func TestRemoved(t *testing.T) {
 	})
 }
 
-// Who may speak raft to a node, and by which name.
+// A node accepts Raft traffic from members, and from non-members only bootstrap calls and, while
+// there is no Raft leader, vote requests.
 func TestAdmit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, _ := inCell(t, new(testNetwork), raft.Voter, false)
@@ -472,6 +475,8 @@ func TestAdmit(t *testing.T) {
 	})
 }
 
+// A node lists all known addresses of a peer with the address from Peers first, and contacts the
+// Raft leader before other members.
 func TestAddresses(t *testing.T) {
 	n := new(testNetwork).open(t, Config{ID: "n", Peers: map[string]string{"n": "n:1", "a": "a:1"}, Join: []string{"j:1", "a:1"}})
 	n.setNamedMembers([]raft.Server{{ID: "a.x", Address: "a:3"}})
@@ -485,7 +490,7 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-// What this node says of its own address is what others can dial.
+// A node advertises an address that other nodes can dial, and never a wildcard address.
 func TestOwnAddr(t *testing.T) {
 	for _, c := range []struct {
 		listen, advertise, peer string

@@ -14,9 +14,8 @@ import (
 	"github.com/chubbygo/chubby/internal/node/leadership"
 )
 
-// A name service that takes its time keeps nobody waiting for longer than he wants, and is asked
-// one thing at a time. Addresses count for some seconds after the last answer that had them, and
-// are remembered for longer.
+// The resolver runs one DNS lookup at a time and waits no longer than its caller allows. An address
+// stays current for a few seconds after it leaves DNS, and is remembered for longer.
 func TestResolver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
@@ -70,8 +69,8 @@ func TestResolver(t *testing.T) {
 	})
 }
 
-// Others who stand differently each time that they ask do not make a node ask around as fast as it
-// can.
+// A bootstrapping node limits its polling rate, even if another node reports a new state every
+// millisecond.
 func TestRoundsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)
@@ -91,7 +90,7 @@ func TestRoundsAreBounded(t *testing.T) {
 	})
 }
 
-// Nodes without Expect look no names up, and know nothing of their own address.
+// Nodes without Expect bootstrap without resolving DNS names or discovering their own address.
 func TestOnlyExpectLooksUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)

@@ -8,7 +8,8 @@ import (
 	"github.com/chubbygo/chubby/internal/node/leadership"
 )
 
-// Only a process that began before its cell was founded has no trial, however young the cell is.
+// A diskless node skips its trial period only if its process started before the cell was
+// bootstrapped.
 func TestTrialAfterFounding(t *testing.T) {
 	for cellAge, wantTrial := range map[uint64]bool{0: false, 500: false, 600: true, 2000: true} { // in milliseconds
 		synctest.Test(t, func(t *testing.T) {

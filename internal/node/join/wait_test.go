@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// A node is told to wait for the founders only if seven other nodes have smaller IDs, even while
-// an address is unreachable.
+// A node leaves the bootstrap to other nodes only if seven of them have smaller IDs, even while an
+// address is unreachable.
 func TestOnlyNodesBeyondSevenAwaitFounders(t *testing.T) {
 	round := map[string]Heard{"z:1": silence}
 	addrs := []string{"z:1"}

@@ -14,7 +14,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Without a confirm round that ends well after its receipt no call is granted anything.
+// The Raft leader refuses all cache requests once its term has ended and it cannot confirm its
+// leadership.
 func TestCacheGrantIsConfirmed(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, b *bench, lead *testNode) {
 		term, session := lead.term.Load(), lead.session(sessionLease, true)
@@ -34,7 +35,7 @@ func TestCacheGrantIsConfirmed(t *testing.T) {
 	})
 }
 
-// ask brings a member's call to a term.
+// ask sends a member's cache request to a Term.
 func ask(t *testing.T, term *Term, member raft.ServerID, k wire.Kind, c wire.CacheCall) *wire.CacheAnswer {
 	t.Helper()
 	a, err := term.CacheLocally(t.Context(), member, k, &c)
@@ -44,7 +45,7 @@ func ask(t *testing.T, term *Term, member raft.ServerID, k wire.Kind, c wire.Cac
 	return a
 }
 
-// keeps has a member keep /f, and gives its lease.
+// keeps makes a member cache /f, and returns the member's cache lease.
 func keeps(t *testing.T, term *Term, member raft.ServerID) *wire.CacheAnswer {
 	t.Helper()
 	a := ask(t, term, member, wire.KindCacheFill, wire.CacheCall{Path: "/f"})
@@ -54,8 +55,8 @@ func keeps(t *testing.T, term *Term, member raft.ServerID) *wire.CacheAnswer {
 	return a
 }
 
-// Who hands over has all members drop what they keep: each says so, or its lease ends. Caching
-// clients need not.
+// Before a handover, the Raft leader waits until each member has confirmed an empty cache or its
+// cache lease has expired. The leader does not wait for caching clients.
 func TestEmptyMembers(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		session := lead.session(sessionLease, true)
@@ -93,9 +94,8 @@ func TestEmptyMembers(t *testing.T) {
 	})
 }
 
-// While leadership is handed over nobody is granted anything, whenever he asked. What was asked
-// before is not kept afterwards either, when the leader stays: the read lease that backs it is
-// over.
+// The Raft leader lets no member cache a key during a handover. That includes requests that began
+// earlier, even if the handover is then cancelled.
 func TestMembersOfRetiredLeader(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		for _, stays := range []bool{false, true} {
@@ -127,7 +127,7 @@ func TestMembersOfRetiredLeader(t *testing.T) {
 	})
 }
 
-// Without the promises of a majority a member is told what it asks, and may keep nothing.
+// The Raft leader lets no member cache a key while it has no read lease from a quorum.
 func TestMembersNeedReadLease(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, b *bench, lead *testNode, term *Term) {
 		for _, s := range b.nodes {
@@ -145,8 +145,8 @@ func TestMembersNeedReadLease(t *testing.T) {
 	})
 }
 
-// Everything that was applied before the registration is at or below the index by which a member
-// takes the entry.
+// The index in the response to a cache fill is at least the index of every write that was applied
+// before the request.
 func TestFillIndexCoversRegistration(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		for range 10 {

@@ -15,7 +15,7 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// announceOf asks a term about a server, as that server does.
+// announceOf asks a Term whether server is a member, as that server would.
 func announceOf(term *Term, server raft.ServerID, d time.Duration) (*wire.MemberAnswer, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
@@ -24,8 +24,8 @@ func announceOf(term *Term, server raft.ServerID, d time.Duration) (*wire.Member
 	})
 }
 
-// A leader that was deposed without knowing it may not know a node that its successor took in. It
-// must not tell that node that it was removed, which would be final.
+// A Raft leader that has lost its quorum does not tell an unknown node that it was removed. A
+// successor may have admitted that node, and removal is final.
 func TestOnlyALeaderSaysRemoved(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
 		l := lead.term.Load()
@@ -39,7 +39,8 @@ func TestOnlyALeaderSaysRemoved(t *testing.T) {
 	})
 }
 
-// While a change is under way its outcome is open: a removal may yet be lost with its leader.
+// The Raft leader reports no node as removed while a membership change is in progress, because that
+// change may still be lost.
 func TestRemovedOnlyWhenCommitted(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
 		l := lead.term.Load()
@@ -59,7 +60,8 @@ func TestRemovedOnlyWhenCommitted(t *testing.T) {
 	})
 }
 
-// Who hands over asks the voter what its disk has room for now. What it said before may be old.
+// The Raft leader checks the target's current disk space before a leadership transfer, and refuses
+// a target whose disk is full.
 func TestTransferAsksForRoom(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		term, to := lead.term.Load(), b.nodes[0]
@@ -87,8 +89,8 @@ func TestTransferAsksForRoom(t *testing.T) {
 	})
 }
 
-// Who changes members waits for his turn. What was not done when his time is over says what it
-// waited for, and is asked for again by another member.
+// A membership change waits for the running change, and after a timeout fails with a retryable
+// error that names the running change.
 func TestChangesTakeTurns(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		term := lead.term.Load()
@@ -125,8 +127,7 @@ func TestChangesTakeTurns(t *testing.T) {
 	})
 }
 
-// A voter dies while another node gets its vote: the round that waits for the dead one ends by the
-// yes of the new one.
+// A quorum check that waits for a dead voter succeeds through a voter that is promoted meanwhile.
 func TestRoundIsJudgedByNewConfiguration(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		var others []*testNode

@@ -8,8 +8,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// A session with thousands of ephemeral entries ends at once, and what it leaves goes in several
-// steps, without anybody's asking.
+// The Raft leader deletes the thousands of ephemeral keys of an expired session in several log
+// entries.
 func TestLargeSessionEndsInSteps(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		if r, err := n.do(&command.Command{Kind: command.KindRaiseLevel, Term: n.Raft.CurrentTerm(), Level: 2}); err != nil || r.Code != command.OK {

@@ -19,8 +19,8 @@ func (s *testNode) confirmIn(t *testing.T, d time.Duration) {
 	time.Sleep(leaseTick)
 }
 
-// A leader with repeated outages gives them back to a short lease and leaves them out of its
-// silence, but counts them against a lease that is long enough to survive them.
+// The Raft leader does not count repeated losses of quorum against a short lease, but counts them
+// against a lease that is long enough to survive them.
 func TestRepeatedOutagesCountOnlyForLongLeases(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, _ *bench, n *testNode) {
 		const outage, outages = 500 * time.Millisecond, 6
@@ -56,7 +56,8 @@ func TestRepeatedOutagesCountOnlyForLongLeases(t *testing.T) {
 	})
 }
 
-// A leader whose rounds are all slow still ends a silent session with a short lease.
+// A Raft leader whose quorum checks are all slow still expires an unrenewed session with a short
+// lease.
 func TestSteadilySlowRoundsCountForShortLeases(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, _ *bench, n *testNode) {
 		id := n.session(time.Second, false)

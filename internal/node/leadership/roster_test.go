@@ -7,8 +7,8 @@ import (
 	"github.com/chubbygo/chubby/internal/node/votes"
 )
 
-// A leader counts checks, not minutes, so that a leader that stood still takes nobody for dead.
-// While it hears from no majority it has seen nothing.
+// The Raft leader measures a member's liveness in checks and not in clock time, so that its own
+// pause makes no member look dead. Checks without a quorum do not count.
 func TestChecksCountTheTime(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		term := New(lead.Node, lead.Raft.CurrentTerm()) // It makes no checks by itself.

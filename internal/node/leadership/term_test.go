@@ -10,7 +10,7 @@ import (
 	"github.com/chubbygo/chubby/internal/test/allocs"
 )
 
-// The voter's side of a confirm round: yes to its present term and to no other.
+// A voter confirms leadership for its current term and for no other term.
 func TestAnswerConfirm(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		term := n.Raft.CurrentTerm()
@@ -26,7 +26,7 @@ func TestAnswerConfirm(t *testing.T) {
 	})
 }
 
-// A term that is over, or that raft has lost, proves nothing.
+// Stands reports true only for a Term that has raft's current number and has not ended.
 func TestLeadershipStands(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		for number, want := range map[uint64]bool{n.Raft.CurrentTerm(): true, n.Raft.CurrentTerm() + 1: false} {
@@ -42,6 +42,7 @@ func TestLeadershipStands(t *testing.T) {
 	})
 }
 
+// ParseFoundAnswer accepts any input or fails with wire.ErrMessage, without excessive allocation.
 func FuzzParseFoundAnswer(f *testing.F) {
 	f.Add([]byte(`{"Cell":"local","ID":"a","Server":"a.1","Peers":["a"],"Founded":{"Epoch":1,"Servers":[]}}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -52,8 +53,8 @@ func FuzzParseFoundAnswer(f *testing.F) {
 	})
 }
 
-// A term may take long to open, as while the others get snapshots. Who is silent meanwhile has been
-// so since it began.
+// The Raft leader counts a member as unreachable from the start of its term, even if the term takes
+// long to become ready.
 func TestSilenceBeforeTermOpens(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
 		term := New(lead.Node, lead.Raft.CurrentTerm())

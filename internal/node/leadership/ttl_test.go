@@ -10,10 +10,9 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// Goal: no file ends before its TTL has passed in real time, and each ends at last, whatever
-// leaders do. Method: a log, and leaders one after the other whose clocks go up to 1 % wrong and
-// who read them long before their commands are executed. Some of these get lost with the term, some
-// come twice. Files are made, deleted and made again at the same few paths meanwhile.
+// Every key with a TTL expires eventually, and never before its TTL has passed in real time. The
+// test simulates successive Raft leaders with clocks up to 1% off, whose commands are delayed, lost
+// or repeated while keys are created and deleted.
 func TestNoFileEndsEarly(t *testing.T) {
 	ended, late := 0, time.Duration(0)
 	for seed := range uint64(30) {
@@ -118,8 +117,8 @@ func TestNoFileEndsEarly(t *testing.T) {
 	t.Logf("%d files ended, the last one %v late", ended, late)
 }
 
-// A cell without files with a TTL writes nothing for them, one with a lasting one at last a command
-// a minute. Thousands that end together go at once, in several steps.
+// The Raft leader writes no entries for TTLs if no key has one, and about one entry a minute for a
+// long TTL. Thousands of keys with the same TTL expire promptly.
 func TestPassTime(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		must := func(c *command.Command) {

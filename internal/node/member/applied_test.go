@@ -8,8 +8,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// The state is readable before its events are out: a watcher that is told of something finds it.
-// Guards the order at the end of ApplyBatch.
+// A member publishes the new state before the watch events, so that a watcher can read what an
+// event reports.
 func TestStateBeforeEvents(t *testing.T) {
 	n := found(t, Config{}, "n0")[0]
 	c := newCaller(t, n)

@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Changes of members are for members. Who passes the handshake and is none may ask about itself,
-// and about nobody else.
+// The Raft leader accepts membership changes only from members. An authenticated non-member may
+// only ask about its own admission.
 func TestMembersAreChangedByMembers(t *testing.T) {
 	inThree(t, func(t *testing.T, nodes []*Node, lead *Node) {
 		remove := wire.KindMember.AppendMemberCall(nil, &wire.MemberCall{Op: wire.MemberRemove, Server: string(nodes[0].server)})

@@ -10,9 +10,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// A session's end waits for its own commands, so that they do not overtake it. One that cannot go
-// on, because the log is full, is none of those: the locks of the dead go on to others while a
-// snapshot is written.
+// A session expires on time even if one of its writes is blocked by a full log, so that its locks
+// pass on during a snapshot.
 func TestEndOfSessionPassesFullLog(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		for _, when := range []string{"before the write may go on", "after it"} {

@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Commands that come in one frame do not wait for each other: what a client's cache holds up is
-// given back, unexecuted, as soon as the others are answered. By itself it waits.
+// The Raft leader refuses a forwarded write that waits for a client's cache, so that the other
+// commands in its frame get their responses. Sent alone, the write waits and succeeds.
 func TestForwardedGivenBack(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		w := newCaller(t, n)

@@ -9,9 +9,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// The cell leader has taken a write from its queue and is held up. Meanwhile another node leads, a
-// client caches the entry there, and the first node leads again. The write must not be executed
-// before that client has dropped the entry, or its lease is over.
+// A write that a node dequeued in an earlier term of its leadership is not executed while a client
+// may still cache the key from another Raft leader in between.
 func TestWriteTakenUnderEarlierLeadership(t *testing.T) {
 	inThree(t, func(t *testing.T, nodes []*Node, a *Node) {
 		newCaller(t, a).set(t, "/f", []byte("old"))
@@ -38,8 +37,8 @@ func TestWriteTakenUnderEarlierLeadership(t *testing.T) {
 	})
 }
 
-// setLater gives a function that sets an entry as a goroutine of n's proposer does that took the
-// command now, and was not run until then. It reports whether the command was executed.
+// setLater returns a function that writes a key as a proposer goroutine would that dequeued the
+// command now and was then delayed. The function reports whether the write was executed.
 func setLater(n *Node, path, value string) func() bool {
 	term := n.proposer.route().term
 	return func() bool {

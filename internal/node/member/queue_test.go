@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// What is in flight is bounded in bytes, but for what gives something back. Who comes too late is
-// told, and the others' calls go on.
+// A member refuses writes above PendingBytes with ErrOverloaded, but still accepts a session close
+// and completes the queued writes.
 func TestQueueIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := found(t, Config{Settings: leadership.Settings{Limits: rule.Limits{PendingBytes: command.Max}}}, "n0")[0]
@@ -57,8 +57,8 @@ func TestQueueIsBounded(t *testing.T) {
 	})
 }
 
-// A command has left the queue when its caller gets the answer, so the caller's next command finds
-// room.
+// A command stops counting against the queue limit when its result is delivered, so that the
+// caller's next command finds room.
 func TestAnsweredCommandHasLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := found(t, Config{}, "n0")[0]

@@ -7,7 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// What raft must never be configured to do, with the reasons in internal/transport.
+// A member configures raft with pre-vote and without the options that chubby cannot tolerate.
+// Package transport gives the reasons.
 func TestRaftConfig(t *testing.T) {
 	n := found(t, Config{}, "n0")[0]
 	c := n.raftConfig()

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raft takes an entry whenever it leads, also in another term than that which admitted it. Then
-// nothing of that round is in the log.
+// The log refuses a whole batch if one of its entries was admitted in an earlier term than the term
+// in which raft stores it.
 func TestFormerTermStaysOut(t *testing.T) {
 	l := raftLog{raft.NewInmemStore(), func() (uint64, uint64) { return 0, 0 }, func() uint64 { return 0 }, new(atomic.Bool), func() uint64 { return 0 }, nil}
 	entry := func(index, term, admitted uint64) *raft.Log {
@@ -32,8 +32,8 @@ func TestFormerTermStaysOut(t *testing.T) {
 	}
 }
 
-// However many entries came while a snapshot was written, some stay below it. What goes because the
-// leader does not have it, or because a snapshot took the place of all, goes whole.
+// Log compaction keeps some entries below the snapshot, and more for a lagging follower. Deleting a
+// conflicting suffix or the whole log keeps nothing extra.
 func TestEntriesStayBelowSnapshot(t *testing.T) {
 	const last = 400
 	for _, c := range []struct {

@@ -6,6 +6,8 @@ import (
 	"time"
 )
 
+// A member recognizes a repeated read of the same key and revision within a short window, and
+// remembers a bounded number of reads.
 func TestRecentReads(t *testing.T) {
 	f := newRecentReads()
 	for _, tt := range []struct {

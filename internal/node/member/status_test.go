@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A leader whose term has not opened yet counts who answers as later: it must not say that one may
-// fail where none may.
+// A Raft leader whose term is not ready yet still counts a dead voter, and reports that no further
+// voter may fail.
 func TestToleratedBeforeTermOpens(t *testing.T) {
 	inThree(t, func(t *testing.T, nodes []*Node, lead *Node) {
 		lost := nodes[0]

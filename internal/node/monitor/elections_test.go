@@ -6,6 +6,8 @@ import (
 	"time"
 )
 
+// The monitor counts an election's leader changes for ten minutes, and tracks a bounded number of
+// elections.
 func TestLeaderCountsForget(t *testing.T) {
 	var c leaderCounts
 	start := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)

@@ -11,8 +11,8 @@ import (
 	"unsafe"
 )
 
-// However much happens, and whatever it is called, a Monitor keeps to its size, and what concerns
-// the cell stays for its hour.
+// A flood of lock events with long names keeps the history within its memory bound, and does not
+// evict the cell's events of the last hour.
 func TestHistoryBound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(Config{Logger: slog.New(slog.DiscardHandler)})
@@ -55,7 +55,7 @@ func TestHistoryBound(t *testing.T) {
 	})
 }
 
-// What lasts is one event, from its begin to its end, also if that is more than an hour.
+// The history records a lasting condition as one event with its full duration, even beyond an hour.
 func TestHistoryLasts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(Config{Logger: slog.New(slog.DiscardHandler)})

@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/node/member"
 )
 
-// A leader that was out of sight for a moment goes on leading; one that is elected again is
-// another.
+// The monitor counts a Raft leader change for each new term, and none when the same leader was
+// briefly out of contact.
 func TestLeadersSeen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := New(Config{Logger: slog.New(slog.DiscardHandler)})

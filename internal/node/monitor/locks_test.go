@@ -12,8 +12,8 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// However many people look for whatever, looking takes a twentieth of one processor. Who has no
-// turn in time hears that, or what was found last.
+// Concurrent lock surveys use at most a twentieth of one CPU, and callers that get no turn receive
+// the last result or ErrOverloaded.
 func TestSurveysShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := surveyLimiter{running: make(chan struct{}, 1)}

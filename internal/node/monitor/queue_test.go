@@ -56,8 +56,8 @@ func (h slowHandler) WithGroup(name string) slog.Handler {
 	return h
 }
 
-// Whoever writes lines goes on while the handler hangs. Afterwards the first 1,000 are there, in
-// their order, and the number of the others.
+// Logging does not block while the handler hangs. Afterwards the handler gets the first 1,000 lines
+// in order and the number of dropped lines.
 func TestQueueOutlastsHandler(t *testing.T) {
 	h := newSlowHandler()
 	q, log := newQueue(slog.New(h))
@@ -91,7 +91,7 @@ func TestQueueOutlastsHandler(t *testing.T) {
 	}
 }
 
-// A level that the program changes while it runs counts within a second, in both directions.
+// The log queue follows a raised or lowered log level of the handler within a second.
 func TestQueueFollowsLevel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newSlowHandler()

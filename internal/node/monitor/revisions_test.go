@@ -6,9 +6,8 @@ import (
 	"time"
 )
 
-// Goal: whatever is forgotten, revisionTimes says of each revision about when it was reached, or
-// that it may be longer ago. Method: two weeks in which the cell is now busy, now idle, and the
-// node is away at times.
+// The monitor reports the approximate age or a lower bound for every revision, from a bounded
+// number of samples. The test simulates two weeks with busy, idle and offline periods.
 func TestRevisionTimes(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var c revisionTimes

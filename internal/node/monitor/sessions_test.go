@@ -32,8 +32,8 @@ func (b *batches) apply(commands ...command.Command) member.Batch {
 	return member.Batch{Before: before, After: after, Events: events, Current: true, Leads: true}
 }
 
-// Of many sessions that expire at once, a few get a line with a few of their locks, and the others
-// are counted. Only the leader logs.
+// When many sessions expire at once, the Raft leader logs a few with their locks and counts the
+// rest, and followers log nothing.
 func TestManySessionsExpire(t *testing.T) {
 	b := batches{t: t, machine: state.NewMachine(state.New("test", 1))}
 	for id := uint64(1); id <= 9; id++ {

@@ -6,6 +6,8 @@ import (
 	"time"
 )
 
+// The monitor attributes lasting slowness to the process, the disk or the remote side, and ignores
+// a single pause.
 func TestJudgeSamples(t *testing.T) {
 	const ms = time.Millisecond
 	lasting := func(checks int, answer, scheduler, write time.Duration) []slowSample {
@@ -29,7 +31,7 @@ func TestJudgeSamples(t *testing.T) {
 	}
 }
 
-// The runtime still has the histogram, under this name.
+// The Go runtime still exports the scheduler latency histogram that the monitor reads.
 func TestSchedulerDelayIsMeasured(t *testing.T) {
 	var d schedulerDelay
 	if delay := d.measure(); delay < 0 || len(d.before) == 0 {

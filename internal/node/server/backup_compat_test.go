@@ -14,8 +14,8 @@ import (
 	"github.com/chubbygo/chubby/internal/storage/backup"
 )
 
-// The members were upgraded, and the backup job was not. It gets a backup that its own release
-// reads, whenever the state fits into one. Otherwise it is refused, and no backup is counted.
+// A client of an older release gets a backup in a format that it can read. If the state needs a
+// newer format, the member refuses and counts no backup.
 func TestContractBackupForAnOlderClient(t *testing.T) {
 	for _, old := range []struct {
 		level     uint32

@@ -13,8 +13,7 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// A client that lies gets nowhere: what a Client of this release would never send is refused before
-// the log.
+// A member refuses malformed, oversized and unauthorized client commands before they reach the log.
 func TestClientCommands(t *testing.T) {
 	h := &callChecker{principal: "alice", cell: "test", limits: rule.Limits{ValueBytes: 10, PathBytes: 20, Depth: 3}.WithDefaults()}
 	set := command.Command{Kind: command.KindSet, Session: 1, Seq: 1, AckedBelow: 1, Principal: "alice", Path: "/a"}

@@ -28,8 +28,8 @@ func (s *endless) nextPart(context.Context, partCall) ([]byte, bool, error) {
 	return nil, true, nil
 }
 
-// However a cursor ends, its source is closed once, never while it makes a part, and its place is
-// free again.
+// However a cursor ends, the member closes its source exactly once, never while the source produces
+// a part, and frees the cursor's slot.
 func TestCursorIsClosedOnce(t *testing.T) {
 	kind := &cursorKind{"test", 1, time.Second}
 	endBusy := func(t *testing.T, r *cursorTable, s *endless) {
@@ -78,8 +78,8 @@ func TestCursorIsClosedOnce(t *testing.T) {
 	}
 }
 
-// All kinds share the client's numbers, and each kind has its own bound. A cursor serves one call
-// at a time, of its own kind.
+// The cursor table refuses a duplicate number, a cursor above its kind's limit, a call of the wrong
+// kind, and two concurrent calls on one cursor.
 func TestCursorsRefuse(t *testing.T) {
 	one, other := &cursorKind{"one", 1, 0}, &cursorKind{"other", 1, 0}
 	r, s, surplus := new(cursorTable), new(endless), new(endless)

@@ -21,9 +21,8 @@ func (withoutLocks) LocksFor(context.Context, string, *wire.LocksCall) (*wire.Lo
 	return nil, errors.ErrUnsupported
 }
 
-// A client may name a session before this member has heard of it, because it was opened through
-// another one. Once the session is known here, only the client that it belongs to is told what
-// happens to it.
+// A member lets a client track a session that the member does not know yet, and stops that once the
+// session turns out to belong to another principal.
 func TestNobodyHearsOfOthersSessions(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	m := withoutLocks{member.New(member.Config{Life: life.New(log, func() {}), Logger: log})}
@@ -81,8 +80,8 @@ func TestNobodyHearsOfOthersSessions(t *testing.T) {
 	}
 }
 
-// What no other attempt would change is an error, so that the client's call ends. For the rest it
-// asks again.
+// A member sends a permanent refusal as an error that ends the client's call, and other failures as
+// outcomes that the client can retry.
 func TestOutcomeOfRefusals(t *testing.T) {
 	for _, x := range []struct {
 		err  error

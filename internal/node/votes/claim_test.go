@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// When a fresh disk gets the place of the member with its ID, and what it waits for otherwise.
+// A node with an empty directory replaces the member with its ID only if that member is
+// unreachable, AutoReplace or an operator allows it, and a quorum remains.
 func TestClaim(t *testing.T) {
 	const after = 5 * time.Minute
 	well, dead, away := Liveness{true, time.Hour}, Liveness{false, after}, Liveness{false, after - time.Minute}

@@ -41,6 +41,8 @@ func tableOf(letters string, rules Rules) Table {
 	return t
 }
 
+// The Raft leader chooses the expected promotion, demotion or removal for each mix of healthy, new
+// and dead members.
 func TestNextUpkeep(t *testing.T) {
 	const disks, nothing = 0, "a look at the members"
 	for _, c := range []struct {
@@ -82,9 +84,8 @@ func TestNextUpkeep(t *testing.T) {
 	}
 }
 
-// In every cell of up to ten members with a majority, the changes come to an end. None of them
-// lowers the number of answering voters that may fail. With disks, none lowers the number that may
-// fail when all are back, and no dead voter stays that could be replaced.
+// In every cell of up to ten members with a quorum, automatic membership changes terminate, never
+// reduce fault tolerance, and leave no replaceable dead voter.
 func TestUpkeepOfLargeCells(t *testing.T) {
 	try := func(letters string, rules Rules) {
 		cell := tableOf(letters, rules)

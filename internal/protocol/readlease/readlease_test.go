@@ -20,7 +20,7 @@ func over(t *testing.T, f func(context.Context) error) time.Duration {
 	return time.Since(start)
 }
 
-// A vote waits as long as was promised last, and so does a candidate.
+// A node neither votes nor campaigns until the last read lease that it promised has expired.
 func TestVotesWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := New(clock.Time())
@@ -60,8 +60,8 @@ func TestVotesWait(t *testing.T) {
 	})
 }
 
-// Nothing is promised while a vote is decided, nor to a leader of the past, nor for longer than a
-// restart waits.
+// A voter promises no read lease while it decides a vote, to a leader of an older term, or for
+// longer than a restarted node waits.
 func TestNoPromise(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := New(clock.Time())
@@ -79,8 +79,8 @@ func TestNoPromise(t *testing.T) {
 	})
 }
 
-// A leader releases from what it was promised, and from nothing that came after. Who waits goes on
-// at once.
+// A release by the Raft leader ends a voter's wait at once, unless the voter made its promise in a
+// later round or term.
 func TestRelease(t *testing.T) {
 	for _, c := range []struct {
 		name        string
@@ -110,8 +110,8 @@ func TestRelease(t *testing.T) {
 	}
 }
 
-// A read lease outlasts the lease that it backs, by clocks that are 1 % off, and leaves followers
-// the time to miss their leader.
+// A voter's promise outlasts the Raft leader's read lease with clocks that are 1% off, and is
+// shorter than the heartbeat timeout.
 func TestTimes(t *testing.T) {
 	for _, heartbeat := range []time.Duration{20 * time.Millisecond, 50 * time.Millisecond, 200 * time.Millisecond, time.Minute} {
 		lease := Lease(heartbeat)

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// store is a register with a fault.
+// store is an in-memory register with configurable faults.
 type store struct {
 	mu                        sync.Mutex
 	value                     []byte
@@ -70,6 +70,8 @@ func (s *store) Swap(_ context.Context, version string, value []byte) error {
 
 var errDown, errThrottled = errors.New("down"), errors.New("too many requests")
 
+// Prove returns ErrUnsafe for a store without atomic compare-and-swap, and accepts a correct store
+// even if it is slow or throttled.
 func TestProve(t *testing.T) {
 	for name, c := range map[string]struct {
 		store *store
@@ -103,7 +105,8 @@ func TestProve(t *testing.T) {
 	}
 }
 
-// A value that another leader writes during the proof stays, and the store is not called unsafe.
+// Prove keeps a value that another leader writes during the check, and returns ErrOverwritten
+// instead of ErrUnsafe.
 func TestProveLeavesAnotherValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, n := new(store), 0
@@ -119,6 +122,7 @@ func TestProveLeavesAnotherValue(t *testing.T) {
 	})
 }
 
+// The wrongVersion function returns a different version in the same format as the real one.
 func TestAnother(t *testing.T) {
 	for v, want := range map[string]string{"7": "1", "11": "12", `"d41d8f"`: `"d41d81"`, "-": "-1"} {
 		if got := wrongVersion(v); got != want {

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// The refusal of an address names what was typed instead. CheckAddr leaves the port to the Network.
+// The error for a malformed address names the mistake, such as a URL or a missing port. CheckAddr
+// leaves the syntax of the port to the Network.
 func TestAddressErrorsNameTheCause(t *testing.T) {
 	for _, c := range []struct {
 		addr, cause string

@@ -11,6 +11,7 @@ import (
 	"github.com/chubbygo/chubby/internal/test/allocs"
 )
 
+// CleanPath fails with ErrBadPath or returns a path that a second CleanPath leaves unchanged.
 func FuzzCleanPath(f *testing.F) {
 	for _, p := range []string{"/a/b", "a", "/ls/local/a", "/ls", "//", "/a/..", "/\xff", "a/b/", "/ls/local/"} {
 		f.Add(p)
@@ -32,7 +33,7 @@ func FuzzCleanPath(f *testing.F) {
 	})
 }
 
-// Whatever people type for a directory is one path, and a slash too many is none.
+// CleanPath maps the common spellings of a path to one form, and refuses empty components.
 func TestForms(t *testing.T) {
 	l := Limits{}.WithDefaults()
 	for typed, want := range map[string]string{
@@ -51,7 +52,8 @@ func TestForms(t *testing.T) {
 	}
 }
 
-// What is refused says what to write instead, and that is taken.
+// The error for an invalid path component suggests escaping, and CleanPath accepts the escaped
+// component.
 func TestEscapes(t *testing.T) {
 	l := Limits{}.WithDefaults()
 	for _, name := range []string{"a/b", "", ".", "..", "a\x00b", "\xff"} {
@@ -72,7 +74,7 @@ func TestEscapes(t *testing.T) {
 	}
 }
 
-// A part may be as long as the path.
+// CleanPath accepts a single component that fills Limits.PathBytes, and refuses a longer one.
 func TestLongPart(t *testing.T) {
 	l := Limits{}.WithDefaults()
 	if _, err := CleanPath("/"+strings.Repeat("a", l.PathBytes-1), "local", l); err != nil {
@@ -83,7 +85,7 @@ func TestLongPart(t *testing.T) {
 	}
 }
 
-// The error of what cannot be names the entry in the way and what to do about it.
+// ErrNotDir names the file that is in the way, and suggests deleting it.
 func TestNotDirNamesFile(t *testing.T) {
 	err := ResultError("p", &command.Result{Code: command.NotDir, Path: "/file"})
 	if !errors.Is(err, fault.ErrNotDir) || !strings.Contains(err.Error(), "/file is a file") || !strings.Contains(err.Error(), "delete") {

@@ -40,8 +40,9 @@ func vote(t *testing.T, v *Voter, id, self raft.ServerID, term uint64, last Posi
 	return ok
 }
 
-// While nobody is alone, a node that the register does not name gets the vote if its log is new
-// enough. A value of an older release does not tell that.
+// The witness votes for a node that the register does not list only if no node runs alone and the
+// node's log has the last shared entry. A value from an older release does not record that entry,
+// so the node gets no vote.
 func TestVoteForUnnamedNode(t *testing.T) {
 	const c = raft.ServerID("c.1")
 	r, id, va, _ := found(t)
@@ -63,8 +64,8 @@ func TestVoteForUnnamedNode(t *testing.T) {
 	}
 }
 
-// A holder gets no vote with a log that lacks a committed entry, or with a term below one in which
-// it was alone. It is not told the register's term.
+// The witness refuses its vote with ErrOldDisk to a node whose log or term was rolled back, and
+// does not reveal the register's term.
 func TestOldDisk(t *testing.T) {
 	r, id, va, _ := found(t)
 	va.Connect(func() Local { return Local{Applied: Position{4, 20}} })
@@ -84,7 +85,7 @@ func TestOldDisk(t *testing.T) {
 	}
 }
 
-// A node is alone only as long as the value is the one that its own process wrote.
+// A node may no longer run alone after a clone with the same ID has got the witness's vote.
 func TestCopyOverrules(t *testing.T) {
 	for _, term := range []uint64{2, 3} {
 		r, id, va, _ := found(t)
@@ -100,7 +101,8 @@ func TestCopyOverrules(t *testing.T) {
 	}
 }
 
-// Only a later founding of the same cell without disks takes a register that is in use.
+// A new cell takes over a register that is in use only if it is a later bootstrap of the same
+// diskless cell.
 func TestLineage(t *testing.T) {
 	for _, c := range []struct {
 		old, next Lineage
@@ -128,6 +130,8 @@ func TestLineage(t *testing.T) {
 	}
 }
 
+// An invalid register value parses to the zero note, and a node counts as a holder only if the note
+// lists it.
 func FuzzParseNote(f *testing.F) {
 	f.Add([]byte(`{"Cell":"c","Witness":"witness/W","Term":2,"Holders":["a.1","b.1"],"Writes":3,"Acked":{"Term":2,"Index":9}}`))
 	f.Add([]byte(`{"Holders":["a.1"],"Term":"two"}`))

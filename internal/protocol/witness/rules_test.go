@@ -2,6 +2,8 @@ package witness
 
 import "testing"
 
+// The witness gives one vote per term, only to a node that holds all data, and follows no leader of
+// an older term.
 func TestVotes(t *testing.T) {
 	for _, c := range []struct {
 		name           string
@@ -27,6 +29,8 @@ func TestVotes(t *testing.T) {
 	}
 }
 
+// The witness acknowledges an entry only if the other node has it or the Raft leader runs alone in
+// this term. The other node must have all such entries to count as caught up.
 func TestGrant(t *testing.T) {
 	const w, term = "witness/1", 5
 	alone := Grant{Witness: w, Term: term, Alone: true, Acked: 8}
@@ -68,8 +72,8 @@ func TestGrant(t *testing.T) {
 	}
 }
 
-// What was acknowledged in a term counts for as long as the term lasts, however often the node is
-// alone in it.
+// A Grant remembers the entries that it acknowledged until the term ends, even if the node runs
+// alone several times in that term.
 func TestGrantAgain(t *testing.T) {
 	var g Grant
 	g.Begin("witness/1", 5)

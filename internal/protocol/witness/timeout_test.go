@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// deaf is a register that does not notice when its caller has given up.
+// deaf is a register whose Load ignores its context and blocks until shut is closed.
 type deaf struct {
 	slot
 	shut chan struct{}
@@ -19,8 +19,8 @@ func (d *deaf) Load(ctx context.Context) ([]byte, string, error) {
 	return d.slot.Load(ctx)
 }
 
-// A register that hangs holds up nobody for longer than he wants to wait, however often it is
-// asked.
+// Calls to a hanging register return at about their deadline, however many there are, and work
+// again once the register responds.
 func TestRegisterHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &deaf{shut: make(chan struct{})}

@@ -24,7 +24,8 @@ func raised(t *testing.T, level uint32) *state.State {
 	return s
 }
 
-// A node goes on from states up to its own level, and says what to do about others.
+// A node accepts a state up to its own feature level, and for a higher level tells the operator
+// which release to run.
 func TestSpeaks(t *testing.T) {
 	for _, tt := range []struct {
 		state, node uint32
@@ -37,8 +38,8 @@ func TestSpeaks(t *testing.T) {
 	}
 }
 
-// A command that the node's level has is executed; one beyond it leaves no trace, whatever this
-// binary could do with it.
+// Apply executes commands up to the node's feature level, and refuses newer commands with ErrNewer
+// without changing the state.
 func TestApply(t *testing.T) {
 	for _, kind := range []command.Kind{command.KindBarrier, command.KindClearLeftovers, command.KindProbe} {
 		raw := command.Append(nil, &command.Command{Kind: kind})
@@ -56,7 +57,8 @@ func TestApply(t *testing.T) {
 	}
 }
 
-// What cannot be decoded is of another release or damaged, and the two have different cures.
+// Apply returns ErrNewer for an unknown command kind or version and ErrCorrupt for damaged bytes,
+// because the fixes differ.
 func TestUndecodable(t *testing.T) {
 	m := state.NewMachine(state.New("c", 1))
 	for _, tt := range []struct {
@@ -70,7 +72,8 @@ func TestUndecodable(t *testing.T) {
 	}
 }
 
-// Tests see what becomes of commands beyond this release by one that no release has.
+// The probe command has a higher feature level than this release, so that tests can use it as a
+// command from the future.
 func TestProbeIsBeyond(t *testing.T) {
 	if command.ProbeLevel <= Release {
 		t.Errorf("the probe is of level %d, this release has %d", command.ProbeLevel, Release)

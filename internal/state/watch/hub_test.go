@@ -12,10 +12,9 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// TestWatchHubModel has watches begin, look and end at random while revisions of several events are
-// published, the leader changes and snapshots come, with a history of a few events only. Each watch
-// is compared with the list of everything: it gets exactly what concerns it, whole revisions at a
-// time, or is told that it lagged, which it must have.
+// Each watch gets exactly its events in whole revisions, or ErrLagged if events were really lost.
+// The test compares random watches, leader changes and snapshots with a list of all events, while
+// the hub's history is short.
 func TestWatchHubModel(t *testing.T) {
 	for seed := range uint64(200) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { hubModel(t, rand.New(rand.NewPCG(seed, 0))) })
@@ -191,9 +190,8 @@ func hubModel(t *testing.T, rng *rand.Rand) {
 	}
 }
 
-// What is seen through the root may be ahead of what was published, for the moment between the two.
-// A watch made in that moment is of what comes after the root, not of what is yet to be published
-// of it.
+// A watch that starts from a state whose events are not published yet gets only events of later
+// revisions.
 func TestWatchHubAhead(t *testing.T) {
 	h := NewHub(1, HistoryBytes)
 	w, err := h.Register(Key{"/", true}, 0, 3, 1)
@@ -210,9 +208,8 @@ func TestWatchHubAhead(t *testing.T) {
 	}
 }
 
-// However many changes there were and however long nobody looked, memory is what the history may
-// hold: neither it, nor the topics, nor a watch that has delivered what it found keep anything
-// older.
+// The hub, its topics and its watches keep no events beyond the history limit, however long the
+// watches go unread.
 func TestWatchHubForgets(t *testing.T) {
 	const limit = 100 * eventOverheadBytes
 	h := NewHub(1, limit)
@@ -258,6 +255,7 @@ func TestWatchHubForgets(t *testing.T) {
 	}
 }
 
+// BenchmarkWatchPublish measures publishing one event with 0, 1 and 100,000 watches.
 func BenchmarkWatchPublish(b *testing.B) {
 	for _, watches := range []int{0, 1, 100_000} {
 		b.Run(fmt.Sprintf("watches=%d", watches), func(b *testing.B) {
@@ -277,8 +275,8 @@ func BenchmarkWatchPublish(b *testing.B) {
 	}
 }
 
-// A watch that is registered when a snapshot's state is readable, and before the hub knows of it,
-// misses nothing.
+// A watch that starts from a snapshot's state before the hub learns of that snapshot misses
+// nothing, and an older watch gets ErrLagged.
 func TestWatchHubJumpAfterRegistration(t *testing.T) {
 	h := NewHub(1, 1<<20)
 	register := func(seen uint64) *Watch {
@@ -299,9 +297,8 @@ func TestWatchHubJumpAfterRegistration(t *testing.T) {
 	}
 }
 
-// A tree of very many entries is deleted at once. Whoever watches something else misses nothing,
-// neither what came just before, nor when he comes back for it; whoever watches the tree gets all
-// of it, or is told that it was too much.
+// When a large tree is deleted at once, watches on other paths miss nothing, and watches on the
+// tree get all events or ErrLagged.
 func TestBurst(t *testing.T) {
 	const room = 100 // events
 	for _, entries := range []int{room - 10, room + 10} {
