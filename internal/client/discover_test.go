@@ -12,7 +12,7 @@ import (
 
 // A client with an outdated address list learns the current members from the one member that it
 // reaches, and keeps working after that member is replaced too.
-func TestMembersNameTheOthers(t *testing.T) {
+func TestClientDiscoversReplacedMembers(t *testing.T) {
 	for _, retries := range []int{0, 1} {
 		synctest.Test(t, func(t *testing.T) {
 			net := memnet.New()
@@ -56,7 +56,7 @@ func TestMembersNameTheOthers(t *testing.T) {
 
 // A client whose addresses lead to two cells refuses to connect, and trusts the member list of
 // neither cell.
-func TestStrangersNameNobody(t *testing.T) {
+func TestDiscoveryDoesNotChooseBetweenTwoCells(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
 		var first []*member

@@ -13,7 +13,7 @@ import (
 
 // A client briefly delays KeepAlives so that they reach the member in batches, unless a KeepAlive
 // acknowledges a lock or has a short deadline.
-func TestKeepAlivesFallTogether(t *testing.T) {
+func TestKeepAlivesAreAlignedUnlessUrgent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()
 		m := newMember(t, net, "a", 1, 1)

@@ -3,7 +3,7 @@ package hook
 import "testing"
 
 // Part finds a nested unexported field by its type, and panics if no field has that type.
-func TestPart(t *testing.T) {
+func TestPartFindsFieldByType(t *testing.T) {
 	type options struct{ hooks *Hooks }
 	node := &struct {
 		gate *Gate

@@ -9,7 +9,7 @@ import (
 )
 
 // The pages of a directory add up to its full listing, for every page size and principal.
-func TestListPartsMakeList(t *testing.T) {
+func TestPagesAddUpToFullList(t *testing.T) {
 	m := NewMachine(New("c", 1))
 	openSessions(t, m, 1)
 	seq := uint64(0)

@@ -12,7 +12,7 @@ import (
 
 // Locked lists the locks below a path in order from any starting point, for random names that sort
 // awkwardly.
-func TestLocked(t *testing.T) {
+func TestLockedListsLocksInPathOrder(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	m := NewMachine(New("c", 1))
 	index := uint64(0)

@@ -36,7 +36,7 @@ func crowd(t testing.TB, locks int) *Machine {
 
 // Survey lists contended locks with the longest wait first, does not count an election's standbys
 // as waiting, and filters by a search text.
-func TestSurvey(t *testing.T) {
+func TestSurveyListsLongestWaitsFirst(t *testing.T) {
 	m := crowd(t, 1000)
 	root, _ := m.Publish()
 	v := root.Survey("")
@@ -64,7 +64,7 @@ func TestSurvey(t *testing.T) {
 }
 
 // Once access control lists exist, Survey shows only the locks that every principal may read.
-func TestSurveyShowsWhatEverybodyReads(t *testing.T) {
+func TestSurveyShowsOnlyPublicLocks(t *testing.T) {
 	m := crowd(t, 5)
 	set := func(path, data string) {
 		if r := apply(t, m, &command.Command{Kind: command.KindSet, Path: path, Data: []byte(data), Principal: "s1"}); r.Code != command.OK {

@@ -8,7 +8,7 @@ import (
 )
 
 // A tree behaves like a sorted map under random writes, and its frozen copies never change.
-func TestTree(t *testing.T) {
+func TestTreeMatchesMapAndFrozenCopiesStay(t *testing.T) {
 	type writer struct {
 		tree tree[int]
 		want map[string]int

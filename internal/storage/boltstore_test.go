@@ -12,7 +12,7 @@ import (
 
 // Creating the data directory returns an error for an impossible path or a dangling symbolic link.
 // It must not loop where the system claims that the parent is missing, as in /proc.
-func TestDirCannotBeMade(t *testing.T) {
+func TestImpossibleDataDirectoryFails(t *testing.T) {
 	impossible := "/proc/chubby/a"
 	switch runtime.GOOS {
 	case "linux":

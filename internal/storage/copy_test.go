@@ -13,7 +13,7 @@ import (
 
 // Copy makes an identical directory that opens as the same node, and refuses a running node or an
 // existing target.
-func TestCopy(t *testing.T) {
+func TestCopyClonesOnlyAStoppedNode(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "node")
 	to := dir + ".copy"

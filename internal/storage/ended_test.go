@@ -8,7 +8,7 @@ import (
 
 // The store returns the sessions from the last NoteEnded after a restart, and forgets them in a new
 // epoch.
-func TestNoteEnded(t *testing.T) {
+func TestEndedSessionsSurviveRestart(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
 		again := func(want ...uint64) {

@@ -6,7 +6,7 @@ import (
 )
 
 // Open accepts an identity record with a field from a later release, so that a downgrade works.
-func TestIdentityOfLaterRelease(t *testing.T) {
+func TestIdentityWithUnknownFieldOpens(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
 		var fields map[string]any

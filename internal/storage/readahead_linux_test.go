@@ -16,7 +16,7 @@ import (
 // No store operation causes a major page fault in memory-mapped files, because such a fault can
 // stall the whole process. The test evicts the files from the page cache and counts the faults of
 // its thread.
-func TestNoCallWaitsInMappedMemory(t *testing.T) {
+func TestStoreCallsCauseNoMajorPageFaults(t *testing.T) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	dir := t.TempDir()

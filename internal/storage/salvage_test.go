@@ -99,7 +99,7 @@ func succession(index uint64) Succession {
 }
 
 // Open accepts a damaged entry that a snapshot covers, and drops only the log up to that entry.
-func TestDamageOfCoveredEntry(t *testing.T) {
+func TestDamagedEntryBelowSnapshotIsDropped(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
 		store1(t, s, entries(2, 60, 1))
@@ -135,7 +135,7 @@ func TestDamageOfCoveredEntry(t *testing.T) {
 
 // Open refuses a lost or damaged journal of a killed node if entries may be missing, and Recover
 // keeps the entries that are left.
-func TestJournalNeeded(t *testing.T) {
+func TestOpenRefusesJournalLossThatMayLoseEntries(t *testing.T) {
 	header := func(path string) error {
 		b, err := os.ReadFile(path)
 		if err == nil {

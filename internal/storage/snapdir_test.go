@@ -103,7 +103,7 @@ func TestSnapshotsOfEarlierReleases(t *testing.T) {
 
 // Open succeeds and uses snap.db when the file of the older snapshot is damaged, missing, a
 // duplicate or newer than snap.db.
-func TestOlderSnapshotFiles(t *testing.T) {
+func TestDamagedOlderSnapshotFileIsIgnored(t *testing.T) {
 	t.Parallel()
 	for name, harm := range map[string]func(newest, older string) error{
 		"cut off": func(_, older string) error { return os.Truncate(older, 5000) },
@@ -145,7 +145,7 @@ func TestOlderSnapshotFiles(t *testing.T) {
 
 // When the snapshot in snap.db is lost, Open refuses the directory and Salvage recovers from the
 // older snapshot.
-func TestSalvageOfOlderFile(t *testing.T) {
+func TestSalvageFallsBackToOlderSnapshot(t *testing.T) {
 	p := places(t)["dir"]
 	s := p.founded(t)
 	store1(t, s, entries(2, 40, 1))
@@ -166,7 +166,7 @@ func TestSalvageOfOlderFile(t *testing.T) {
 
 // The store keeps the old snapshot if Recover fails after it wrote the new epoch's much smaller
 // snapshot and before it wrote the identity.
-func TestNewEpochKeepsOldSnapshot(t *testing.T) {
+func TestInterruptedRecoverKeepsOldSnapshot(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
 		s.snap.chunkBytes = snapChunkBytes
@@ -187,7 +187,7 @@ func TestNewEpochKeepsOldSnapshot(t *testing.T) {
 
 // A node whose directory was removed or replaced stops at its next snapshot, and does not touch the
 // files of the node that now uses the path.
-func TestSnapshotsOfReplacedDirectory(t *testing.T) {
+func TestNodeStopsIfItsDirectoryIsReplaced(t *testing.T) {
 	for name, again := range map[string]bool{"removed": false, "replaced": true} {
 		t.Run(name, func(t *testing.T) {
 			p := places(t)["dir"]

@@ -28,7 +28,7 @@ func (f crowdedFile) readChunk(id string, number uint64) ([]byte, error) {
 
 // A snapshot reader waits for a free file descriptor until a timeout or until the node stops, and
 // the store does not fail.
-func TestSnapshotIsReadAfterAShortage(t *testing.T) {
+func TestSnapshotReadWaitsForFileDescriptor(t *testing.T) {
 	for name, c := range map[string]struct {
 		lasts, stops, waits time.Duration
 		want                error

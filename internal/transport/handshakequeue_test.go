@@ -9,7 +9,7 @@ import (
 
 // Connections get handshake slots in arrival order, except that one host cannot take all slots and
 // members never wait.
-func TestHandshakeQueue(t *testing.T) {
+func TestHandshakesRunInArrivalOrder(t *testing.T) {
 	for name, c := range map[string]struct {
 		come  string // hosts, in order; m is that of a member
 		leave string // those who have a slot and leave, one after the other
@@ -58,7 +58,7 @@ func TestHandshakeQueue(t *testing.T) {
 }
 
 // A full handshake queue drops a connection of the busiest host.
-func TestHandshakeQueueIsFull(t *testing.T) {
+func TestFullQueueDropsBusiestHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHandshakeQueue(1)
 		stop := make(chan struct{})

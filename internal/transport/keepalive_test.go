@@ -11,7 +11,7 @@ import (
 
 // Idle clients send their stream keepalives at different times, so that the member's heartbeats do
 // not queue behind thousands of keepalives.
-func TestSignsOfLifeAreSpread(t *testing.T) {
+func TestClientKeepalivesAreSpreadOverTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients = 1000
 		s := &Stream{purpose: wire.Client, timeout: clientStreamTimeout}

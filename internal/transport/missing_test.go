@@ -10,7 +10,7 @@ import (
 )
 
 // Missing names only servers that are in the configuration and that this node has failed to reach.
-func TestMissing(t *testing.T) {
+func TestMissingNamesOnlyUnreachableMembers(t *testing.T) {
 	net := memnet.New()
 	x := newTestTransport(t, net, "n1", nil)
 	y := newTestTransport(t, net, "n2", nil)

@@ -74,7 +74,7 @@ func (c closed) Close() error { c.ended <- c.addr; return nil }
 
 // A dial to several addresses returns the first connection that succeeds, and closes connections
 // that succeed later.
-func TestRaceOfAddresses(t *testing.T) {
+func TestDialUsesFirstAddressThatConnects(t *testing.T) {
 	refused := errors.New("refused")
 	for _, test := range []struct {
 		name  string
@@ -142,7 +142,7 @@ func (l listener) Addr() net.Addr            { return net.TCPAddrFromAddrPort(ne
 
 // Resolve returns one address for each machine behind a DNS name, because bootstrap must ask every
 // machine exactly once.
-func TestNamesOfAll(t *testing.T) {
+func TestResolveReturnsOneAddressPerMachine(t *testing.T) {
 	many := make([]string, maxResolvedAddrs+1)
 	for i := range many {
 		many[i] = fmt.Sprint("10.0.0.", i)
@@ -178,7 +178,7 @@ func TestNamesOfAll(t *testing.T) {
 
 // While a DNS server hangs, Resolve sends only one query, returns at the caller's deadline, and
 // uses the late response in a later call.
-func TestNameServiceHangs(t *testing.T) {
+func TestSlowDNSDoesNotBlockResolve(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
 		n := testNames(t, func(ctx context.Context, _ string) ([]string, error) {

@@ -11,7 +11,7 @@ import (
 )
 
 // A node serves every connection of a reconnect burst that exceeds its limit of pending handshakes.
-func TestCrowd(t *testing.T) {
+func TestBurstOfConnectionsIsServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()
 		x := newTestTransport(t, n, "n2", nil)

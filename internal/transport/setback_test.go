@@ -8,7 +8,7 @@ import (
 
 // The Raft leader reports a follower as rolled back if the follower lacks entries that it must
 // have, but not if another leader may have truncated uncommitted entries.
-func TestForgot(t *testing.T) {
+func TestLostEntriesAreToldFromTruncation(t *testing.T) {
 	p := &peer{t: new(Transport)}
 	p.recordSend(&raft.AppendEntriesRequest{Term: 3})
 	p.recordAck(3, 10, 3, true)
@@ -60,7 +60,7 @@ func TestCommittedEntriesAreOwedInLaterTerms(t *testing.T) {
 
 // The transport detects an AppendEntries request whose terms contradict the last entry of the
 // snapshot.
-func TestContradicts(t *testing.T) {
+func TestAppendThatContradictsSnapshotIsDetected(t *testing.T) {
 	const index, term = 10, 3 // the end of the snapshot
 	for _, c := range []struct {
 		name           string

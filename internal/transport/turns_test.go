@@ -15,7 +15,7 @@ import (
 
 // A client that queues for a handshake at two members drops one connection as soon as the other
 // member responds, and finishes that handshake even if it started late.
-func TestTurns(t *testing.T) {
+func TestClientKeepsOnlyFirstHandshakeThatStarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()
 		client, err := New(Config{Network: n.Host("client"), Level: 1, Logger: testConfig(n, "n1").Logger})
@@ -75,7 +75,7 @@ func TestTurns(t *testing.T) {
 
 // A node computes only a few TLS handshakes of clients at a time, so that raft gets CPU. The
 // handshake of a member skips that queue.
-func TestHands(t *testing.T) {
+func TestHandshakeCPUIsLimitedExceptForMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const crowd, computing, took = 20, 2, 10 * time.Millisecond
 		ca := newAuthority(t)

@@ -7,7 +7,7 @@ import (
 
 // BootID returns the same value on each call, and an empty string on systems other than Linux and
 // macOS.
-func TestBootID(t *testing.T) {
+func TestBootIDIsStable(t *testing.T) {
 	id := BootID()
 	if again := BootID(); again != id {
 		t.Errorf("%q, then %q", id, again)

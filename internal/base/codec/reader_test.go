@@ -11,7 +11,7 @@ import (
 var errTest = errors.New("malformed")
 
 // A Reader reports an error for truncated, oversized, non-canonical or leftover input.
-func TestReaderRefuses(t *testing.T) {
+func TestReaderRefusesMalformedInput(t *testing.T) {
 	for name, c := range map[string]struct {
 		input string
 		read  func(r *Reader)
@@ -38,7 +38,7 @@ func TestReaderRefuses(t *testing.T) {
 }
 
 // After an error, a Reader returns zero values and End reports that first error.
-func TestFirstErrorStays(t *testing.T) {
+func TestReaderKeepsFirstError(t *testing.T) {
 	var r Reader
 	r.Reset([]byte("abc"), errTest)
 	r.Fail("%w", io.EOF)

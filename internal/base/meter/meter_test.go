@@ -9,7 +9,7 @@ import (
 
 // The Durations histogram counts observations in ascending cumulative buckets, and a negative
 // duration as zero.
-func TestDurations(t *testing.T) {
+func TestDurationsFillCumulativeBuckets(t *testing.T) {
 	var h Durations
 	for _, d := range []time.Duration{-time.Second, 0, 100 * time.Microsecond, 101 * time.Microsecond, 100 * time.Millisecond, time.Hour} {
 		h.Observe(d)
@@ -36,7 +36,7 @@ func TestDurations(t *testing.T) {
 }
 
 // LastHour and LastMinute agree with a complete list of random events.
-func TestLately(t *testing.T) {
+func TestSlidingWindowsMatchEventList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		type event struct {
 			at   time.Time
@@ -88,7 +88,7 @@ func TestLately(t *testing.T) {
 
 // Minutes reports the writes and latencies of each minute of the last hour, and omits minutes in
 // which Add was not called.
-func TestMinutes(t *testing.T) {
+func TestMinutesReportWritesAndLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var m Minutes
 		for i := range 100 {

@@ -24,7 +24,7 @@ func play(s *State, from time.Time, lasts time.Duration) (told []time.Duration) 
 
 // A lasting condition is logged at once, after a minute, after ten minutes and then hourly, and its
 // end is logged once.
-func TestState(t *testing.T) {
+func TestLastingStateIsLoggedAtGrowingIntervals(t *testing.T) {
 	var s State
 	if s.Ends() {
 		t.Error("what never began has ended")
@@ -48,7 +48,7 @@ func TestState(t *testing.T) {
 
 // A flapping condition is logged about once a minute after an initial burst, each time together
 // with its end.
-func TestStateFlaps(t *testing.T) {
+func TestFlappingStateIsLoggedOncePerMinute(t *testing.T) {
 	var s State
 	start := time.Now()
 	begins, ends := 0, 0
@@ -73,7 +73,7 @@ func TestStateFlaps(t *testing.T) {
 
 // A Budget allows at most 60 events and one burst in any hour, and always allows an event a minute
 // after a refusal.
-func TestBudget(t *testing.T) {
+func TestBudgetAllowsOnePerMinutePlusBurst(t *testing.T) {
 	for seed := range uint64(20) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		var b Budget
@@ -106,7 +106,7 @@ func TestBudget(t *testing.T) {
 
 // The rate-limited logger drops repeated lines and later reports their number, but passes debug
 // lines and Unlimited lines.
-func TestLimit(t *testing.T) {
+func TestLimitSuppressesRepeatedLogLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out strings.Builder
 		plain := slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug, ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {

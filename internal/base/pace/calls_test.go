@@ -9,7 +9,7 @@ import (
 
 // Calls counts each call that it refuses with ErrOverloaded, because no other component sees those
 // calls.
-func TestBusyIsCounted(t *testing.T) {
+func TestOverloadedCallsAreCounted(t *testing.T) {
 	var c Calls
 	began := 0
 	for c.Begin() == nil {

@@ -8,7 +8,7 @@ import (
 
 // The adaptive timeout grows with recent slow responses up to its maximum, and later returns to its
 // minimum.
-func TestPatience(t *testing.T) {
+func TestTimeoutFollowsRecentSlowResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ms = time.Millisecond
 		p := NewPatience(200*ms, 2000*ms)

@@ -7,7 +7,7 @@ import (
 )
 
 // The retry pause doubles from Min to Max with up to 25% jitter, and Reset starts it over.
-func TestPause(t *testing.T) {
+func TestPauseDoublesUpToMaxWithJitter(t *testing.T) {
 	p := Pause{Min: 3 * time.Millisecond, Max: 20 * time.Millisecond}
 	for round := range 2 {
 		for i, full := range []time.Duration{3, 6, 12, 20, 20} {
@@ -22,7 +22,7 @@ func TestPause(t *testing.T) {
 
 // Together aligns periodic waits to multiples of their interval, so that timers that started at
 // different times fire together.
-func TestTogether(t *testing.T) {
+func TestTogetherAlignsPeriodicTimers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		for _, from := range []time.Duration{0, 1, 49 * time.Millisecond, 50 * time.Millisecond, 777 * time.Millisecond} {

@@ -12,7 +12,7 @@ const text = "The quick brown fox jumps over the lazy dog, and over what it guar
 
 // The checksums keep their known values, because they are stored in files and compared between
 // members.
-func TestSums(t *testing.T) {
+func TestSumsMatchKnownValues(t *testing.T) {
 	const seed = 0x0123456789abcdef
 	for _, c := range []struct {
 		n           int
@@ -73,7 +73,7 @@ func TestSumOfPieces(t *testing.T) {
 
 // The portable checksum code gives the same results as the native code, so that one machine tests
 // the code for other architectures.
-func TestSumOfPrepared(t *testing.T) {
+func TestPortableSumMatchesNativeSum(t *testing.T) {
 	if xxhash.Backend == "GoSafe" {
 		t.Skip("this library reads bytes, for which nothing is prepared")
 	}

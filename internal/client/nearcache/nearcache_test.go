@@ -98,7 +98,7 @@ func fill(t *testing.T, k *Cache, path string) {
 
 // A cache renews its lease while it is read, stops contacting the Raft leader when it is idle, and
 // restarts at the next read.
-func TestRests(t *testing.T) {
+func TestIdleCacheStopsRenewingItsLease(t *testing.T) {
 	inBubble(t, func(t *testing.T, k *Cache, l *leader) {
 		for round := range 3 {
 			fill(t, k, "/f")
@@ -123,7 +123,7 @@ func TestRests(t *testing.T) {
 }
 
 // A cache drops only the key that the Raft leader invalidates, and Drop empties the whole cache.
-func TestDrops(t *testing.T) {
+func TestInvalidationDropsOnlyItsKey(t *testing.T) {
 	inBubble(t, func(t *testing.T, k *Cache, l *leader) {
 		fill(t, k, "/f")
 		fill(t, k, "/g")
@@ -142,7 +142,7 @@ func TestDrops(t *testing.T) {
 
 // A cache drops all keys when a request to the Raft leader fails, and fills again when the leader
 // is back.
-func TestLosesLeader(t *testing.T) {
+func TestCacheEmptiesWhenLeaderIsLost(t *testing.T) {
 	inBubble(t, func(t *testing.T, k *Cache, l *leader) {
 		fill(t, k, "/f")
 		l.mu.Lock()

@@ -19,7 +19,7 @@ import (
 
 // Secret ignores a trailing newline and refuses a short secret, and NewSecret returns a different
 // secret each time.
-func TestSecret(t *testing.T) {
+func TestSecretIgnoresNewlineAndRefusesShortFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "secret")
 	secret := NewSecret()
 	for _, end := range []string{"", "\n", "\r\n"} {
@@ -62,7 +62,7 @@ func certificate(t *testing.T, name string) (cert, key []byte) {
 
 // TLS loads the key pair and every CA from PEM files that were saved with a byte-order mark or as
 // UTF-16.
-func TestTLSFilesAsSaved(t *testing.T) {
+func TestTLSReadsPEMInAnyEncoding(t *testing.T) {
 	dir := t.TempDir()
 	cert, key := certificate(t, "n1")
 	old, _ := certificate(t, "old authority")

@@ -33,7 +33,7 @@ func (s *settings) vars() []Var {
 
 // Read parses each type of environment variable, and ignores unrelated variables and those that
 // Kubernetes adds for Services.
-func TestRead(t *testing.T) {
+func TestReadParsesEachVariableType(t *testing.T) {
 	for _, c := range []struct {
 		env  string
 		want settings
@@ -83,7 +83,7 @@ func TestRead(t *testing.T) {
 
 // Read names every unknown or malformed variable and suggests a fix, but does not print the value
 // of an unknown variable.
-func TestReadRefuses(t *testing.T) {
+func TestReadNamesBadVariableAndFix(t *testing.T) {
 	for _, c := range []struct{ env, text string }{
 		{"X_NAMES=a", "X_NAMES: there is no such setting; is it X_NAME?"},
 		{"X_=a", "X_: there is no such setting"},

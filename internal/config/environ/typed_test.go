@@ -8,7 +8,7 @@ import (
 
 // CheckLiteral refuses a value with leftover quotes, a comment, an unexpanded variable or a tilde,
 // and accepts ordinary paths.
-func TestCheckLiteral(t *testing.T) {
+func TestCheckLiteralRefusesShellSyntax(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                        "",
 		"/var/lib/my orders":      "",
@@ -34,7 +34,7 @@ func TestCheckLiteral(t *testing.T) {
 }
 
 // NearMiss suggests the intended name for a typo, and nothing for an unrelated name.
-func TestNearMiss(t *testing.T) {
+func TestNearMissSuggestsOnlySimilarNames(t *testing.T) {
 	names := []string{"ADDRS", "CELL", "SECRET_FILE", "KEY", "CA", "PEERS", "TIMEOUT"}
 	for typed, want := range map[string]string{
 		"ADDR": "ADDRS", "ADDRESS": "ADDRS", "addrs": "ADDRS", "CEL": "CELL", "CLEL": "CELL",
@@ -48,7 +48,7 @@ func TestNearMiss(t *testing.T) {
 }
 
 // ParseDuration accepts a leading number of days, and refuses malformed or overflowing durations.
-func TestParseDuration(t *testing.T) {
+func TestParseDurationAcceptsDays(t *testing.T) {
 	for text, want := range map[string]time.Duration{
 		"90s": 90 * time.Second, "30d": 720 * time.Hour, "1.5d": 36 * time.Hour, "1d12h": 36 * time.Hour,
 		"-1d1h": -25 * time.Hour, "0d": 0,

@@ -16,7 +16,7 @@ import (
 )
 
 // Judge produces a report without control characters for arbitrary responses of members.
-func TestStrangers(t *testing.T) {
+func TestReportIsPrintableForAnyResponses(t *testing.T) {
 	const seed = 1
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	pick := func(s ...string) string { return s[rnd.IntN(len(s))] }
@@ -59,7 +59,7 @@ func TestStrangers(t *testing.T) {
 }
 
 // The report is the same when the members' responses are reordered or duplicated.
-func TestAnswersInAnyOrder(t *testing.T) {
+func TestReportIgnoresOrderAndDuplicates(t *testing.T) {
 	f := healthy(5)
 	f.lose(refused, time.Minute, 3)
 	f.status(1).Release = "v0.2.0"
@@ -76,7 +76,7 @@ func TestAnswersInAnyOrder(t *testing.T) {
 
 // An unreachable member causes one finding, even if the caller probed it at another address than
 // the cell has for it.
-func TestOtherSpelling(t *testing.T) {
+func TestDownMemberWithOtherAddressCountsOnce(t *testing.T) {
 	f := healthy(3)
 	f.lose(refused, time.Minute, 2)
 	f.answers[2].Addr = "10.0.0.3:8900"
@@ -88,7 +88,7 @@ func TestOtherSpelling(t *testing.T) {
 
 // The report shows only the Raft leader of the newest term, even if a partitioned member still
 // claims to lead.
-func TestDeposedLeader(t *testing.T) {
+func TestReportIgnoresDeposedLeader(t *testing.T) {
 	f := healthy(3)
 	cut := f.status(2)
 	cut.Role, cut.LeaderID, cut.Term = chubby.RoleLeader, "web-2", 6
@@ -101,7 +101,7 @@ func TestDeposedLeader(t *testing.T) {
 
 // A newly admitted node that knows no members yet reports a partial view, so that no operator
 // replaces the next machine too early.
-func TestNewcomerDoesNotKnowTheCell(t *testing.T) {
+func TestNewMemberReportsPartialView(t *testing.T) {
 	r := Judge([]chubby.Probed{{Addr: "web-2:8900", Status: chubby.Status{
 		ID: "web-2", Cell: "orders", CellID: "c0ffee", Role: chubby.RoleNonvoter, LeaderID: "web-0", Term: 7,
 	}}}, View{Self: "web-2", Now: now})
@@ -111,7 +111,7 @@ func TestNewcomerDoesNotKnowTheCell(t *testing.T) {
 }
 
 // Quote produces a printable command line that bash splits into the original words.
-func TestQuote(t *testing.T) {
+func TestQuotedWordsSurviveBash(t *testing.T) {
 	words := []string{"web-2", "", "a b", "it's", `\`, "$HOME", "*", "\u202e", "a\nb", "é", "\xff1", "~", "#x", "a=b", "-r"}
 	line := Quote(words...)
 	if Plain(line) != line {
@@ -129,7 +129,7 @@ func TestQuote(t *testing.T) {
 
 // The formatting helpers print durations, sizes and lists of names in short form, and escape
 // control characters.
-func TestWords(t *testing.T) {
+func TestFormatsDurationsSizesAndNames(t *testing.T) {
 	for _, test := range []struct{ got, want string }{
 		{formatDuration(-time.Second), "0 ms"}, {formatDuration(4 * time.Millisecond), "4 ms"}, {formatDuration(59*time.Second + 999*time.Millisecond), "59s"},
 		{formatDuration(time.Minute), "1m"}, {formatDuration(252 * time.Second), "4m12s"}, {formatDuration(2 * time.Hour), "2h"}, {formatDuration(76*time.Hour + time.Minute), "3d4h"},

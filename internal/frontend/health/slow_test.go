@@ -10,7 +10,7 @@ import (
 
 // The report blames slow responses on the network, a disk or a lack of CPU, and suggests the
 // matching fix.
-func TestSlowAnswers(t *testing.T) {
+func TestSlowResponsesAreBlamedOnTheirCause(t *testing.T) {
 	remote := chubby.Slowness{Answer: 600 * time.Millisecond, Cause: chubby.SlowRemote}
 	starved := chubby.Slowness{Answer: 2 * time.Second, Cause: chubby.SlowProcess, NearLimit: true}
 	for _, c := range []struct {

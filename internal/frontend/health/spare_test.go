@@ -34,7 +34,7 @@ func TestCrashedLeaderIsNoSpare(t *testing.T) {
 
 // The status line of the witness shows a register error at once, before the error becomes a
 // finding.
-func TestWitnessLineTellsOfFirstFailure(t *testing.T) {
+func TestWitnessLineShowsFirstFailure(t *testing.T) {
 	f := twoNodes()
 	for i := range 2 {
 		f.status(i).Witness.Trouble = "not a directory"

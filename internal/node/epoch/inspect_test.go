@@ -14,7 +14,7 @@ import (
 
 // Inspect returns the members from a stopped node's directory without changing it, and refuses a
 // directory that is in use.
-func TestInspect(t *testing.T) {
+func TestInspectListsMembersWithoutChanges(t *testing.T) {
 	p := remainsIn(t)["dir"]
 	survivor(t, p)
 	n, err := Inspect(p.Dir)
@@ -38,7 +38,7 @@ func TestInspect(t *testing.T) {
 
 // Inspect returns the members from a damaged directory that Open refuses, and Recover still works
 // afterwards.
-func TestInspectDamaged(t *testing.T) {
+func TestInspectReadsDamagedDirectory(t *testing.T) {
 	for name, damage := range map[string]func(b []byte){
 		"one of bolt's two first pages": func(b []byte) { clear(b[:4096]) },
 		"the last command of the log": func(b []byte) {
@@ -81,7 +81,7 @@ func TestInspectDamaged(t *testing.T) {
 }
 
 // Verify accepts an intact backup, and refuses a backup that is changed or truncated at any byte.
-func TestVerify(t *testing.T) {
+func TestVerifyDetectsAnyDamageToBackup(t *testing.T) {
 	b := backedUp(t)
 	got, err := Verify(bytes.NewReader(b))
 	if err != nil || got.Cell != "c" || got.Epoch != 7 || got.Entries != 1 || got.Revision == 0 {

@@ -192,7 +192,7 @@ func (w *world) count(l list) {
 
 // Three nodes never bootstrap two cells and can always end up in one, for any order of responses
 // and the loss of any one disk. The test explores all reachable states with the real rules.
-func TestFoundingModel(t *testing.T) {
+func TestBootstrapModelYieldsExactlyOneCell(t *testing.T) {
 	for _, faults := range []uint8{0, 1} {
 		first := world{at: [3]seat{{disk: 1}, {disk: 1}, {disk: 1}}}
 		number := map[world]int{first: 0}

@@ -258,7 +258,7 @@ func (n *node) ops() (ops []wire.MemberOp) {
 
 // A node does not bootstrap while DNS lookups fail, because the DNS name may also lead to members
 // of an existing cell.
-func TestFoundsNothingBesideUnknownNames(t *testing.T) {
+func TestNoBootstrapWhileDNSFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &testNetwork{unnamed: errors.New("server misbehaving")}
 		n := w.open(t, Config{ID: "a", Join: []string{"a:1"}, Settings: leadership.Settings{Expect: 1}})
@@ -281,7 +281,7 @@ func TestFoundsNothingBesideUnknownNames(t *testing.T) {
 
 // Three nodes with the same Peers bootstrap one cell as soon as the last node is up, and not
 // before.
-func TestFound(t *testing.T) {
+func TestPeersBootstrapOneCellWhenAllAreUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)
 		peers := map[string]string{"a": "a:1", "b": "b:1", "c": "c:1"}
@@ -347,7 +347,7 @@ func TestJoinRefusesTwoCells(t *testing.T) {
 
 // A node that lost the disk with which it bootstrapped asks the cell for admission, and reports the
 // Raft leader's reason for waiting.
-func TestFoundedWithoutThisDisk(t *testing.T) {
+func TestNodeWithNewDiskAsksForAdmission(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)
 		a := w.open(t, Config{ID: "a"})
@@ -388,7 +388,7 @@ func inCell(t *testing.T, w *testNetwork, suffrage raft.ServerSuffrage, wish boo
 
 // A healthy voter sends no membership requests until a check is triggered, and a nonvoter that
 // wants a vote asks for it.
-func TestKeep(t *testing.T) {
+func TestMemberAsksLeaderOnlyWhenNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, lead := inCell(t, new(testNetwork), raft.Voter, true)
 		time.Sleep(time.Minute)
@@ -412,7 +412,7 @@ func TestKeep(t *testing.T) {
 
 // A node leaves the cell and records its removal only when the Raft leader confirms the removal,
 // not because of its own log.
-func TestRemoved(t *testing.T) {
+func TestNodeLeavesOnlyWhenLeaderSaysRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, lead := inCell(t, new(testNetwork), raft.Voter, false)
 		left := func() bool {
@@ -441,7 +441,7 @@ func TestRemoved(t *testing.T) {
 
 // A node accepts Raft traffic from members, and from non-members only bootstrap calls and, while
 // there is no Raft leader, vote requests.
-func TestAdmit(t *testing.T) {
+func TestAuthorizeLimitsNonMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, _ := inCell(t, new(testNetwork), raft.Voter, false)
 		member, stranger := transport.PeerInfo{Server: "a.x"}, transport.PeerInfo{Server: "z.x"}
@@ -477,7 +477,7 @@ func TestAdmit(t *testing.T) {
 
 // A node lists all known addresses of a peer with the address from Peers first, and contacts the
 // Raft leader before other members.
-func TestAddresses(t *testing.T) {
+func TestPeerAddressesAreOrderedBySource(t *testing.T) {
 	n := new(testNetwork).open(t, Config{ID: "n", Peers: map[string]string{"n": "n:1", "a": "a:1"}, Join: []string{"j:1", "a:1"}})
 	n.setNamedMembers([]raft.Server{{ID: "a.x", Address: "a:3"}})
 	if got := n.Addresses("a.x", "a:2"); !slices.Equal(got, []string{"a:1", "a:2", "a:3", "j:1"}) {
@@ -491,7 +491,7 @@ func TestAddresses(t *testing.T) {
 }
 
 // A node advertises an address that other nodes can dial, and never a wildcard address.
-func TestOwnAddr(t *testing.T) {
+func TestAdvertisedAddressIsDialable(t *testing.T) {
 	for _, c := range []struct {
 		listen, advertise, peer string
 		addr, want              string

@@ -16,7 +16,7 @@ import (
 
 // The resolver runs one DNS lookup at a time and waits no longer than its caller allows. An address
 // stays current for a few seconds after it leaves DNS, and is remembered for longer.
-func TestResolver(t *testing.T) {
+func TestResolverBoundsWaitsAndKeepsAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
 		takes := 10 * time.Second
@@ -91,7 +91,7 @@ func TestRoundsAreBounded(t *testing.T) {
 }
 
 // Nodes without Expect bootstrap without resolving DNS names or discovering their own address.
-func TestOnlyExpectLooksUp(t *testing.T) {
+func TestNodesWithoutExpectDoNoDNSLookups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)
 		for _, id := range []string{"a", "b"} {

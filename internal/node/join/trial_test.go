@@ -10,7 +10,7 @@ import (
 
 // A diskless node skips its trial period only if its process started before the cell was
 // bootstrapped.
-func TestTrialAfterFounding(t *testing.T) {
+func TestOnlyProcessOlderThanCellSkipsTrial(t *testing.T) {
 	for cellAge, wantTrial := range map[uint64]bool{0: false, 500: false, 600: true, 2000: true} { // in milliseconds
 		synctest.Test(t, func(t *testing.T) {
 			trial := newTrial(Config{Settings: leadership.Settings{Diskless: true, AutoReplace: 30 * time.Second}})

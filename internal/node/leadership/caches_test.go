@@ -57,7 +57,7 @@ func keeps(t *testing.T, term *Term, member raft.ServerID) *wire.CacheAnswer {
 
 // Before a handover, the Raft leader waits until each member has confirmed an empty cache or its
 // cache lease has expired. The leader does not wait for caching clients.
-func TestEmptyMembers(t *testing.T) {
+func TestHandoverWaitsForMemberCachesToEmpty(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		session := lead.session(sessionLease, true)
 		if _, err := term.Cache(t.Context(), "n0", wire.KindCacheFill, &wire.CacheCall{Session: session, Path: "/f"}); err != nil {
@@ -96,7 +96,7 @@ func TestEmptyMembers(t *testing.T) {
 
 // The Raft leader lets no member cache a key during a handover. That includes requests that began
 // earlier, even if the handover is then cancelled.
-func TestMembersOfRetiredLeader(t *testing.T) {
+func TestNoCacheGrantDuringHandover(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		for _, stays := range []bool{false, true} {
 			held := keeps(t, term, "m1.x")
@@ -128,7 +128,7 @@ func TestMembersOfRetiredLeader(t *testing.T) {
 }
 
 // The Raft leader lets no member cache a key while it has no read lease from a quorum.
-func TestMembersNeedReadLease(t *testing.T) {
+func TestMemberCachingNeedsReadLease(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, b *bench, lead *testNode, term *Term) {
 		for _, s := range b.nodes {
 			if s != lead {

@@ -62,7 +62,7 @@ func TestRemovedOnlyWhenCommitted(t *testing.T) {
 
 // The Raft leader checks the target's current disk space before a leadership transfer, and refuses
 // a target whose disk is full.
-func TestTransferAsksForRoom(t *testing.T) {
+func TestTransferChecksTargetsDiskSpace(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		term, to := lead.term.Load(), b.nodes[0]
 		if to == lead {
@@ -91,7 +91,7 @@ func TestTransferAsksForRoom(t *testing.T) {
 
 // A membership change waits for the running change, and after a timeout fails with a retryable
 // error that names the running change.
-func TestChangesTakeTurns(t *testing.T) {
+func TestMembershipChangesRunOneAtATime(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		term := lead.term.Load()
 		gone := b.nodes[0]
@@ -128,7 +128,7 @@ func TestChangesTakeTurns(t *testing.T) {
 }
 
 // A quorum check that waits for a dead voter succeeds through a voter that is promoted meanwhile.
-func TestRoundIsJudgedByNewConfiguration(t *testing.T) {
+func TestQuorumCheckCountsNewlyPromotedVoter(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		var others []*testNode
 		for _, s := range b.nodes {

@@ -9,7 +9,7 @@ import (
 
 // The Raft leader measures a member's liveness in checks and not in clock time, so that its own
 // pause makes no member look dead. Checks without a quorum do not count.
-func TestChecksCountTheTime(t *testing.T) {
+func TestLivenessCountsChecksNotClockTime(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		term := New(lead.Node, lead.Raft.CurrentTerm()) // It makes no checks by itself.
 		defer term.End()

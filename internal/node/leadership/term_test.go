@@ -11,7 +11,7 @@ import (
 )
 
 // A voter confirms leadership for its current term and for no other term.
-func TestAnswerConfirm(t *testing.T) {
+func TestVoterConfirmsOnlyCurrentTerm(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		term := n.Raft.CurrentTerm()
 		for asked, want := range map[uint64]byte{term - 1: 0, term: 1, term + 1: 0} {
@@ -27,7 +27,7 @@ func TestAnswerConfirm(t *testing.T) {
 }
 
 // Stands reports true only for a Term that has raft's current number and has not ended.
-func TestLeadershipStands(t *testing.T) {
+func TestTermStandsOnlyWhileCurrent(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		for number, want := range map[uint64]bool{n.Raft.CurrentTerm(): true, n.Raft.CurrentTerm() + 1: false} {
 			term := New(n.Node, number)
@@ -55,7 +55,7 @@ func FuzzParseFoundAnswer(f *testing.F) {
 
 // The Raft leader counts a member as unreachable from the start of its term, even if the term takes
 // long to become ready.
-func TestSilenceBeforeTermOpens(t *testing.T) {
+func TestUnreachableTimeCountsFromTermStart(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
 		term := New(lead.Node, lead.Raft.CurrentTerm())
 		time.Sleep(3 * time.Second)

@@ -13,7 +13,7 @@ import (
 // Every key with a TTL expires eventually, and never before its TTL has passed in real time. The
 // test simulates successive Raft leaders with clocks up to 1% off, whose commands are delayed, lost
 // or repeated while keys are created and deleted.
-func TestNoFileEndsEarly(t *testing.T) {
+func TestKeysNeverExpireBeforeTheirTTL(t *testing.T) {
 	ended, late := 0, time.Duration(0)
 	for seed := range uint64(30) {
 		random := rand.New(rand.NewPCG(seed, 0))
@@ -119,7 +119,7 @@ func TestNoFileEndsEarly(t *testing.T) {
 
 // The Raft leader writes no entries for TTLs if no key has one, and about one entry a minute for a
 // long TTL. Thousands of keys with the same TTL expire promptly.
-func TestPassTime(t *testing.T) {
+func TestTTLExpiryWritesFewLogEntries(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		must := func(c *command.Command) {
 			t.Helper()

@@ -10,7 +10,7 @@ import (
 
 // A member publishes the new state before the watch events, so that a watcher can read what an
 // event reports.
-func TestStateBeforeEvents(t *testing.T) {
+func TestStateIsReadableBeforeItsEvents(t *testing.T) {
 	n := found(t, Config{}, "n0")[0]
 	c := newCaller(t, n)
 	c.set(t, "/x", nil)

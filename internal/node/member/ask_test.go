@@ -13,7 +13,7 @@ import (
 
 // The Raft leader accepts membership changes only from members. An authenticated non-member may
 // only ask about its own admission.
-func TestMembersAreChangedByMembers(t *testing.T) {
+func TestOnlyMembersMayChangeMembership(t *testing.T) {
 	inThree(t, func(t *testing.T, nodes []*Node, lead *Node) {
 		remove := wire.KindMember.AppendMemberCall(nil, &wire.MemberCall{Op: wire.MemberRemove, Server: string(nodes[0].server)})
 		for _, from := range []transport.PeerInfo{{}, {ID: "n9", Server: "n9.x"}, {ID: "n0", Server: "n0.x"}} {

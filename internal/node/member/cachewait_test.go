@@ -12,7 +12,7 @@ import (
 
 // A session expires on time even if one of its writes is blocked by a full log, so that its locks
 // pass on during a snapshot.
-func TestEndOfSessionPassesFullLog(t *testing.T) {
+func TestSessionExpiresWhileLogIsFull(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		for _, when := range []string{"before the write may go on", "after it"} {
 			cache := func(k wire.Kind, session uint64) {

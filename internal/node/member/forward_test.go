@@ -13,7 +13,7 @@ import (
 
 // The Raft leader refuses a forwarded write that waits for a client's cache, so that the other
 // commands in its frame get their responses. Sent alone, the write waits and succeeds.
-func TestForwardedGivenBack(t *testing.T) {
+func TestBlockedCommandDoesNotDelayItsBatch(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		w := newCaller(t, n)
 		w.set(t, "/hot", []byte("old"))

@@ -13,7 +13,7 @@ import (
 
 // A member refuses writes above PendingBytes with ErrOverloaded, but still accepts a session close
 // and completes the queued writes.
-func TestQueueIsBounded(t *testing.T) {
+func TestFullQueueRefusesWritesButNotCloses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := found(t, Config{Settings: leadership.Settings{Limits: rule.Limits{PendingBytes: command.Max}}}, "n0")[0]
 		writer, leaver := newCaller(t, n), newCaller(t, n)
@@ -59,7 +59,7 @@ func TestQueueIsBounded(t *testing.T) {
 
 // A command stops counting against the queue limit when its result is delivered, so that the
 // caller's next command finds room.
-func TestAnsweredCommandHasLeft(t *testing.T) {
+func TestAnsweredCommandFreesQueueSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := found(t, Config{}, "n0")[0]
 		newCaller(t, n)

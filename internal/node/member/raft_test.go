@@ -9,7 +9,7 @@ import (
 
 // A member configures raft with pre-vote and without the options that chubby cannot tolerate.
 // Package transport gives the reasons.
-func TestRaftConfig(t *testing.T) {
+func TestRaftConfigAvoidsUnsafeOptions(t *testing.T) {
 	n := found(t, Config{}, "n0")[0]
 	c := n.raftConfig()
 	if c.RestoreCommittedLogs || c.BatchApplyCh || c.ShutdownOnRemove || c.PreVoteDisabled || c.NotifyCh == nil || c.SnapshotThreshold != math.MaxUint64 {

@@ -10,7 +10,7 @@ import (
 
 // The log refuses a whole batch if one of its entries was admitted in an earlier term than the term
 // in which raft stores it.
-func TestFormerTermStaysOut(t *testing.T) {
+func TestLogRefusesEntryAdmittedInEarlierTerm(t *testing.T) {
 	l := raftLog{raft.NewInmemStore(), func() (uint64, uint64) { return 0, 0 }, func() uint64 { return 0 }, new(atomic.Bool), func() uint64 { return 0 }, nil}
 	entry := func(index, term, admitted uint64) *raft.Log {
 		e := markWithTerm(admitted, []byte("x"))
@@ -34,7 +34,7 @@ func TestFormerTermStaysOut(t *testing.T) {
 
 // Log compaction keeps some entries below the snapshot, and more for a lagging follower. Deleting a
 // conflicting suffix or the whole log keeps nothing extra.
-func TestEntriesStayBelowSnapshot(t *testing.T) {
+func TestCompactionKeepsTrailingEntries(t *testing.T) {
 	const last = 400
 	for _, c := range []struct {
 		name                                 string

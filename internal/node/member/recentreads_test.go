@@ -8,7 +8,7 @@ import (
 
 // A member recognizes a repeated read of the same key and revision within a short window, and
 // remembers a bounded number of reads.
-func TestRecentReads(t *testing.T) {
+func TestRecentReadsDetectsRepeatsWithinBounds(t *testing.T) {
 	f := newRecentReads()
 	for _, tt := range []struct {
 		path     string

@@ -8,7 +8,7 @@ import (
 
 // The monitor counts an election's leader changes for ten minutes, and tracks a bounded number of
 // elections.
-func TestLeaderCountsForget(t *testing.T) {
+func TestElectionFlapCountsExpireAndAreBounded(t *testing.T) {
 	var c leaderCounts
 	start := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 	for minute := range 3 {

@@ -13,7 +13,7 @@ import (
 
 // A flood of lock events with long names keeps the history within its memory bound, and does not
 // evict the cell's events of the last hour.
-func TestHistoryBound(t *testing.T) {
+func TestHistoryStaysWithinMemoryBound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(Config{Logger: slog.New(slog.DiscardHandler)})
 		l.CellHistory.addEvent(Event{Kind: Led, Who: "a"})
@@ -56,7 +56,7 @@ func TestHistoryBound(t *testing.T) {
 }
 
 // The history records a lasting condition as one event with its full duration, even beyond an hour.
-func TestHistoryLasts(t *testing.T) {
+func TestLastingConditionIsOneHistoryEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(Config{Logger: slog.New(slog.DiscardHandler)})
 		want := func(open bool, lasted time.Duration) {

@@ -13,7 +13,7 @@ import (
 
 // The monitor counts a Raft leader change for each new term, and none when the same leader was
 // briefly out of contact.
-func TestLeadersSeen(t *testing.T) {
+func TestLeaderChangesCountOnlyNewTerms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := New(Config{Logger: slog.New(slog.DiscardHandler)})
 		if m.LeaderFor() != 0 {

@@ -14,7 +14,7 @@ import (
 
 // Concurrent lock surveys use at most a twentieth of one CPU, and callers that get no turn receive
 // the last result or ErrOverloaded.
-func TestSurveysShare(t *testing.T) {
+func TestLockSurveysUseBoundedCPU(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := surveyLimiter{running: make(chan struct{}, 1)}
 		looks, took := 0, 100*time.Millisecond

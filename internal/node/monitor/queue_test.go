@@ -58,7 +58,7 @@ func (h slowHandler) WithGroup(name string) slog.Handler {
 
 // Logging does not block while the handler hangs. Afterwards the handler gets the first 1,000 lines
 // in order and the number of dropped lines.
-func TestQueueOutlastsHandler(t *testing.T) {
+func TestLoggingDoesNotBlockOnHangingHandler(t *testing.T) {
 	h := newSlowHandler()
 	q, log := newQueue(slog.New(h))
 	h.mu.Lock()
@@ -92,7 +92,7 @@ func TestQueueOutlastsHandler(t *testing.T) {
 }
 
 // The log queue follows a raised or lowered log level of the handler within a second.
-func TestQueueFollowsLevel(t *testing.T) {
+func TestLogQueueFollowsLevelChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newSlowHandler()
 		q, log := newQueue(slog.New(h))

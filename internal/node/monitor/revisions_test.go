@@ -8,7 +8,7 @@ import (
 
 // The monitor reports the approximate age or a lower bound for every revision, from a bounded
 // number of samples. The test simulates two weeks with busy, idle and offline periods.
-func TestRevisionTimes(t *testing.T) {
+func TestRevisionAgesAreApproximatelyRight(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var c revisionTimes
 	if ago, atLeast := c.ageOf(5, time.Hour); ago != 0 || !atLeast {

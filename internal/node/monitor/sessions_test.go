@@ -34,7 +34,7 @@ func (b *batches) apply(commands ...command.Command) member.Batch {
 
 // When many sessions expire at once, the Raft leader logs a few with their locks and counts the
 // rest, and followers log nothing.
-func TestManySessionsExpire(t *testing.T) {
+func TestMassExpiryLogsFewLines(t *testing.T) {
 	b := batches{t: t, machine: state.NewMachine(state.New("test", 1))}
 	for id := uint64(1); id <= 9; id++ {
 		b.apply(command.Command{Kind: command.KindOpenSession, Session: id, Name: fmt.Sprint("s", id), Lease: 10_000})

@@ -8,7 +8,7 @@ import (
 
 // The monitor attributes lasting slowness to the process, the disk or the remote side, and ignores
 // a single pause.
-func TestJudgeSamples(t *testing.T) {
+func TestSlownessIsAttributedToItsCause(t *testing.T) {
 	const ms = time.Millisecond
 	lasting := func(checks int, answer, scheduler, write time.Duration) []slowSample {
 		return append(make([]slowSample, recentChecks-checks), slices.Repeat([]slowSample{{answer, scheduler, write}}, checks)...)

@@ -14,7 +14,7 @@ import (
 )
 
 // A member refuses malformed, oversized and unauthorized client commands before they reach the log.
-func TestClientCommands(t *testing.T) {
+func TestMemberRefusesInvalidClientCommands(t *testing.T) {
 	h := &callChecker{principal: "alice", cell: "test", limits: rule.Limits{ValueBytes: 10, PathBytes: 20, Depth: 3}.WithDefaults()}
 	set := command.Command{Kind: command.KindSet, Session: 1, Seq: 1, AckedBelow: 1, Principal: "alice", Path: "/a"}
 	with := func(change func(c *command.Command)) *command.Command {

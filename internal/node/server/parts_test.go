@@ -80,7 +80,7 @@ func TestCursorIsClosedOnce(t *testing.T) {
 
 // The cursor table refuses a duplicate number, a cursor above its kind's limit, a call of the wrong
 // kind, and two concurrent calls on one cursor.
-func TestCursorsRefuse(t *testing.T) {
+func TestCursorTableRefusesInvalidUse(t *testing.T) {
 	one, other := &cursorKind{"one", 1, 0}, &cursorKind{"other", 1, 0}
 	r, s, surplus := new(cursorTable), new(endless), new(endless)
 	want := func(what string, want error) func([]byte, error) {

@@ -23,7 +23,7 @@ func (withoutLocks) LocksFor(context.Context, string, *wire.LocksCall) (*wire.Lo
 
 // A member lets a client track a session that the member does not know yet, and stops that once the
 // session turns out to belong to another principal.
-func TestNobodyHearsOfOthersSessions(t *testing.T) {
+func TestClientsTrackOnlyTheirOwnSessions(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	m := withoutLocks{member.New(member.Config{Life: life.New(log, func() {}), Logger: log})}
 	machine := state.NewMachine(state.New("test", 1))
@@ -82,7 +82,7 @@ func TestNobodyHearsOfOthersSessions(t *testing.T) {
 
 // A member sends a permanent refusal as an error that ends the client's call, and other failures as
 // outcomes that the client can retry.
-func TestOutcomeOfRefusals(t *testing.T) {
+func TestOnlyPermanentRefusalsBecomeErrors(t *testing.T) {
 	for _, x := range []struct {
 		err  error
 		want wire.Outcome // 0: an error

@@ -8,7 +8,7 @@ import (
 
 // A node with an empty directory replaces the member with its ID only if that member is
 // unreachable, AutoReplace or an operator allows it, and a quorum remains.
-func TestClaim(t *testing.T) {
+func TestEmptyNodeReplacesOnlyDeadMember(t *testing.T) {
 	const after = 5 * time.Minute
 	well, dead, away := Liveness{true, time.Hour}, Liveness{false, after}, Liveness{false, after - time.Minute}
 	for _, c := range []struct {

@@ -43,7 +43,7 @@ func tableOf(letters string, rules Rules) Table {
 
 // The Raft leader chooses the expected promotion, demotion or removal for each mix of healthy, new
 // and dead members.
-func TestNextUpkeep(t *testing.T) {
+func TestUpkeepChoosesNextMembershipChange(t *testing.T) {
 	const disks, nothing = 0, "a look at the members"
 	for _, c := range []struct {
 		name, members string

@@ -21,7 +21,7 @@ func over(t *testing.T, f func(context.Context) error) time.Duration {
 }
 
 // A node neither votes nor campaigns until the last read lease that it promised has expired.
-func TestVotesWait(t *testing.T) {
+func TestVotesWaitForPromisedLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := New(clock.Time())
 		if d := over(t, tr.Wait); d != 0 {
@@ -62,7 +62,7 @@ func TestVotesWait(t *testing.T) {
 
 // A voter promises no read lease while it decides a vote, to a leader of an older term, or for
 // longer than a restarted node waits.
-func TestNoPromise(t *testing.T) {
+func TestVoterRefusesUnsafePromises(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := New(clock.Time())
 		decided, err := tr.Vote(t.Context())
@@ -81,7 +81,7 @@ func TestNoPromise(t *testing.T) {
 
 // A release by the Raft leader ends a voter's wait at once, unless the voter made its promise in a
 // later round or term.
-func TestRelease(t *testing.T) {
+func TestReleaseEndsOnlyEarlierPromises(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		term, round uint64
@@ -112,7 +112,7 @@ func TestRelease(t *testing.T) {
 
 // A voter's promise outlasts the Raft leader's read lease with clocks that are 1% off, and is
 // shorter than the heartbeat timeout.
-func TestTimes(t *testing.T) {
+func TestPromiseOutlastsLeaseDespiteDrift(t *testing.T) {
 	for _, heartbeat := range []time.Duration{20 * time.Millisecond, 50 * time.Millisecond, 200 * time.Millisecond, time.Minute} {
 		lease := Lease(heartbeat)
 		slow, fast := float64(lease)/0.99, float64(Time(lease))/1.01

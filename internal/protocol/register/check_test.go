@@ -72,7 +72,7 @@ var errDown, errThrottled = errors.New("down"), errors.New("too many requests")
 
 // Prove returns ErrUnsafe for a store without atomic compare-and-swap, and accepts a correct store
 // even if it is slow or throttled.
-func TestProve(t *testing.T) {
+func TestProveDetectsUnsafeStores(t *testing.T) {
 	for name, c := range map[string]struct {
 		store *store
 		want  error
@@ -123,7 +123,7 @@ func TestProveLeavesAnotherValue(t *testing.T) {
 }
 
 // The wrongVersion function returns a different version in the same format as the real one.
-func TestAnother(t *testing.T) {
+func TestWrongVersionDiffersButLooksValid(t *testing.T) {
 	for v, want := range map[string]string{"7": "1", "11": "12", `"d41d8f"`: `"d41d81"`, "-": "-1"} {
 		if got := wrongVersion(v); got != want {
 			t.Errorf("wrongVersion(%q) = %q, want %q", v, got, want)

@@ -34,7 +34,7 @@ func FuzzCleanPath(f *testing.F) {
 }
 
 // CleanPath maps the common spellings of a path to one form, and refuses empty components.
-func TestForms(t *testing.T) {
+func TestCleanPathNormalizesSpellings(t *testing.T) {
 	l := Limits{}.WithDefaults()
 	for typed, want := range map[string]string{
 		"/a/b": "/a/b", "a/b": "/a/b", "/a/b/": "/a/b", "a/b/": "/a/b", "a/": "/a", "/": "/",
@@ -54,7 +54,7 @@ func TestForms(t *testing.T) {
 
 // The error for an invalid path component suggests escaping, and CleanPath accepts the escaped
 // component.
-func TestEscapes(t *testing.T) {
+func TestPathErrorSuggestsEscaping(t *testing.T) {
 	l := Limits{}.WithDefaults()
 	for _, name := range []string{"a/b", "", ".", "..", "a\x00b", "\xff"} {
 		_, err := CleanPath("/x/"+name+"/y", "local", l)
@@ -75,7 +75,7 @@ func TestEscapes(t *testing.T) {
 }
 
 // CleanPath accepts a single component that fills Limits.PathBytes, and refuses a longer one.
-func TestLongPart(t *testing.T) {
+func TestComponentMayFillPathLimit(t *testing.T) {
 	l := Limits{}.WithDefaults()
 	if _, err := CleanPath("/"+strings.Repeat("a", l.PathBytes-1), "local", l); err != nil {
 		t.Error(err)

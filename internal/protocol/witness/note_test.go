@@ -66,7 +66,7 @@ func TestVoteForUnnamedNode(t *testing.T) {
 
 // The witness refuses its vote with ErrOldDisk to a node whose log or term was rolled back, and
 // does not reveal the register's term.
-func TestOldDisk(t *testing.T) {
+func TestWitnessRefusesRolledBackDisk(t *testing.T) {
 	r, id, va, _ := found(t)
 	va.Connect(func() Local { return Local{Applied: Position{4, 20}} })
 	refused := func(term uint64, last Position) {
@@ -86,7 +86,7 @@ func TestOldDisk(t *testing.T) {
 }
 
 // A node may no longer run alone after a clone with the same ID has got the witness's vote.
-func TestCopyOverrules(t *testing.T) {
+func TestCloneStopsOriginalFromRunningAlone(t *testing.T) {
 	for _, term := range []uint64{2, 3} {
 		r, id, va, _ := found(t)
 		claim(t, va, id, a, 2, true, true)
@@ -103,7 +103,7 @@ func TestCopyOverrules(t *testing.T) {
 
 // A new cell takes over a register that is in use only if it is a later bootstrap of the same
 // diskless cell.
-func TestLineage(t *testing.T) {
+func TestOnlyLaterDisklessCellTakesRegister(t *testing.T) {
 	for _, c := range []struct {
 		old, next Lineage
 		takes     bool

@@ -4,7 +4,7 @@ import "testing"
 
 // The witness gives one vote per term, only to a node that holds all data, and follows no leader of
 // an older term.
-func TestVotes(t *testing.T) {
+func TestWitnessVotesOnlyForHolderOncePerTerm(t *testing.T) {
 	for _, c := range []struct {
 		name           string
 		seen           Seen
@@ -31,7 +31,7 @@ func TestVotes(t *testing.T) {
 
 // The witness acknowledges an entry only if the other node has it or the Raft leader runs alone in
 // this term. The other node must have all such entries to count as caught up.
-func TestGrant(t *testing.T) {
+func TestGrantAcksOnlyReplicatedOrSoloEntries(t *testing.T) {
 	const w, term = "witness/1", 5
 	alone := Grant{Witness: w, Term: term, Alone: true, Acked: 8}
 	held, over := alone, alone
@@ -74,7 +74,7 @@ func TestGrant(t *testing.T) {
 
 // A Grant remembers the entries that it acknowledged until the term ends, even if the node runs
 // alone several times in that term.
-func TestGrantAgain(t *testing.T) {
+func TestGrantRemembersAcksForWholeTerm(t *testing.T) {
 	var g Grant
 	g.Begin("witness/1", 5)
 	g.Acknowledges("witness/1", 5, 9, 0)

@@ -21,7 +21,7 @@ func (d *deaf) Load(ctx context.Context) ([]byte, string, error) {
 
 // Calls to a hanging register return at about their deadline, however many there are, and work
 // again once the register responds.
-func TestRegisterHangs(t *testing.T) {
+func TestHangingRegisterDoesNotBlockCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &deaf{shut: make(chan struct{})}
 		v := New(d)

@@ -26,7 +26,7 @@ func raised(t *testing.T, level uint32) *state.State {
 
 // A node accepts a state up to its own feature level, and for a higher level tells the operator
 // which release to run.
-func TestSpeaks(t *testing.T) {
+func TestNodeRefusesStateOfHigherLevel(t *testing.T) {
 	for _, tt := range []struct {
 		state, node uint32
 		ok          bool
@@ -40,7 +40,7 @@ func TestSpeaks(t *testing.T) {
 
 // Apply executes commands up to the node's feature level, and refuses newer commands with ErrNewer
 // without changing the state.
-func TestApply(t *testing.T) {
+func TestApplyRefusesCommandOfHigherLevel(t *testing.T) {
 	for _, kind := range []command.Kind{command.KindBarrier, command.KindClearLeftovers, command.KindProbe} {
 		raw := command.Append(nil, &command.Command{Kind: kind})
 		need := command.LevelOf(raw)
@@ -59,7 +59,7 @@ func TestApply(t *testing.T) {
 
 // Apply returns ErrNewer for an unknown command kind or version and ErrCorrupt for damaged bytes,
 // because the fixes differ.
-func TestUndecodable(t *testing.T) {
+func TestUndecodableCommandIsNewerOrCorrupt(t *testing.T) {
 	m := state.NewMachine(state.New("c", 1))
 	for _, tt := range []struct {
 		raw   []byte
@@ -74,7 +74,7 @@ func TestUndecodable(t *testing.T) {
 
 // The probe command has a higher feature level than this release, so that tests can use it as a
 // command from the future.
-func TestProbeIsBeyond(t *testing.T) {
+func TestProbeLevelExceedsRelease(t *testing.T) {
 	if command.ProbeLevel <= Release {
 		t.Errorf("the probe is of level %d, this release has %d", command.ProbeLevel, Release)
 	}

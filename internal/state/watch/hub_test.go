@@ -192,7 +192,7 @@ func hubModel(t *testing.T, rng *rand.Rand) {
 
 // A watch that starts from a state whose events are not published yet gets only events of later
 // revisions.
-func TestWatchHubAhead(t *testing.T) {
+func TestWatchSkipsEventsAlreadyInReadState(t *testing.T) {
 	h := NewHub(1, HistoryBytes)
 	w, err := h.Register(Key{"/", true}, 0, 3, 1)
 	if err != nil {
@@ -210,7 +210,7 @@ func TestWatchHubAhead(t *testing.T) {
 
 // The hub, its topics and its watches keep no events beyond the history limit, however long the
 // watches go unread.
-func TestWatchHubForgets(t *testing.T) {
+func TestWatchHubMemoryIsBoundedByHistory(t *testing.T) {
 	const limit = 100 * eventOverheadBytes
 	h := NewHub(1, limit)
 	var watches []*Watch
@@ -277,7 +277,7 @@ func BenchmarkWatchPublish(b *testing.B) {
 
 // A watch that starts from a snapshot's state before the hub learns of that snapshot misses
 // nothing, and an older watch gets ErrLagged.
-func TestWatchHubJumpAfterRegistration(t *testing.T) {
+func TestWatchFromSnapshotStateMissesNothing(t *testing.T) {
 	h := NewHub(1, 1<<20)
 	register := func(seen uint64) *Watch {
 		w, err := h.Register(Key{Path: "/a"}, 0, seen, 10)
@@ -299,7 +299,7 @@ func TestWatchHubJumpAfterRegistration(t *testing.T) {
 
 // When a large tree is deleted at once, watches on other paths miss nothing, and watches on the
 // tree get all events or ErrLagged.
-func TestBurst(t *testing.T) {
+func TestLargeDeleteLagsOnlyItsOwnWatches(t *testing.T) {
 	const room = 100 // events
 	for _, entries := range []int{room - 10, room + 10} {
 		h := NewHub(1, room*(eventOverheadBytes+8))
