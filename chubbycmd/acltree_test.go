@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// Entries that are older than the lists follow their directory, and the others keep their own lists.
-// With -r all change.
+// Changing a directory's lists also changes keys that were created before access control was turned
+// on. Other keys keep their own lists unless -r is given.
 func TestListsBelowADirectory(t *testing.T) {
 	useCell(t)
 	runScript(t, []scriptLine{
@@ -61,7 +61,8 @@ func TestListsBelowADirectory(t *testing.T) {
 	})
 }
 
-// A directory is closed, and so are its older files, although the caller can no longer list them.
+// Restricting a directory also restricts its files from before access control was turned on, even
+// if the caller can no longer list them.
 func TestClosingADirectoryClosesOlderFiles(t *testing.T) {
 	useCell(t)
 	runScript(t, []scriptLine{
@@ -75,7 +76,7 @@ func TestClosingADirectoryClosesOlderFiles(t *testing.T) {
 	})
 }
 
-// A list is edited as the cell reads it, whatever ends its lines.
+// chubby acl splits a list into lines as the cell does, for every kind of line ending.
 func TestEditListWithAnyLineEnd(t *testing.T) {
 	for _, end := range []string{"\n", "\r\n", "\r"} {
 		got, err := applyListEdits([]byte("# ops"+end+"alice"+end+"bob"+end), []string{"carol"}, []string{"bob"})
@@ -85,7 +86,7 @@ func TestEditListWithAnyLineEnd(t *testing.T) {
 	}
 }
 
-// Each name that is given counts.
+// chubby acl applies every name in repeated or comma-separated --add and --remove flags.
 func TestEveryNameCounts(t *testing.T) {
 	useCell(t)
 	runScript(t, []scriptLine{

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Every command has what help shows, and its examples are typed as it takes them.
+// Every command has a help text and examples, and its examples parse.
 func TestCommands(t *testing.T) {
 	seen := make(map[string]bool)
 	for _, k := range allCommands() {
@@ -73,8 +73,8 @@ func words(t *testing.T, line string) (list []string) {
 	return list
 }
 
-// A lock is given back, and the cell is away: whoever waits hears why, and can end it. The signal
-// that ended the program does not.
+// If releasing a lock hangs, the command says so and a second signal cancels the release. The
+// signal that stopped the program does not cancel it.
 func TestGivingBackCanBeEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		signals := make(chan os.Signal, 8)

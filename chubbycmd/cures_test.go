@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// ward is a cell of processes of the command, all with one configuration but for their names, and a
-// person with a shell who types what is printed.
+// ward is a cell of chubby processes that share one configuration, with a shell to run the commands
+// that they suggest.
 type ward struct {
 	t     *testing.T
 	dir   string   // of all that there is
@@ -160,8 +160,8 @@ func commandsIn(text string) (list []string) {
 	return list
 }
 
-// One machine is lost with its disk. What the page says next, done and typed as it stands, puts a
-// new one in its place. Nobody is told to replace a member that may only have to be started.
+// The commands that chubby suggests replace a member that was lost with its disk. chubby does not
+// suggest replacing a member that may only need a restart.
 func TestCureOfALostMember(t *testing.T) {
 	w := newWard(t, "web-0", "web-1", "web-2")
 	w.start("web-0", "web-1", "web-2")
@@ -180,7 +180,7 @@ func TestCureOfALostMember(t *testing.T) {
 	}
 }
 
-// Two of three machines are down. They are started, as the page says, and nothing is lost.
+// Restarting two stopped members of three, as chubby suggests, restores quorum without data loss.
 func TestCureOfASilentMajority(t *testing.T) {
 	w := newWard(t, "web-0", "web-1", "web-2")
 	w.start("web-0", "web-1", "web-2")
@@ -196,8 +196,8 @@ func TestCureOfASilentMajority(t *testing.T) {
 	}
 }
 
-// Two of three machines are lost with their disks. What the doctor says, and then what recover
-// says, typed as it stands, makes the third one go on, and three of it.
+// After two of three members are lost with their disks, the commands that doctor and recover
+// suggest rebuild a three-member cell from the survivor.
 func TestCureOfALostMajority(t *testing.T) {
 	w := newWard(t, "web-0", "web-1", "web-2")
 	w.start("web-0", "web-1", "web-2")

@@ -10,7 +10,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// An election in trouble is named, and changes neither the cell's verdict nor the exit code.
+// chubby status names a flapping election, without changing the cell's health verdict or the exit
+// code.
 func TestStatusNamesFlappingElection(t *testing.T) {
 	t.Parallel()
 	o := operate(t, 1, false, listenAnywhere)

@@ -10,8 +10,8 @@ import (
 	"github.com/chubbygo/chubby/internal/config/credential"
 )
 
-// A setting is missing or wrong, so the cell is not reached. The error names the setting: whoever
-// follows it is let in.
+// When a wrong or missing setting prevents a connection, the error names the setting, and following
+// its advice fixes the connection.
 func TestCuresOfWrongSettings(t *testing.T) {
 	dir := bare(t)
 	secret, other := credential.NewSecret(), credential.NewSecret()

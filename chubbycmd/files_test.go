@@ -23,7 +23,7 @@ func cell(t *testing.T) string {
 	return node.Status().Members[0].Addr
 }
 
-// A script's day: each call with its code, and what it prints.
+// The commands that read and write keys give the expected output and exit codes.
 func TestFiles(t *testing.T) {
 	useCell(t)
 	const anything = "*"
@@ -83,7 +83,7 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// A file that goes by itself can be made under a lock, as every other, and not after it.
+// chubby set with --ttl and --if-holds succeeds while the lock is held, and fails after Unlock.
 func TestSetWithTTLWhileHeld(t *testing.T) {
 	bare(t)
 	addr := cell(t)
@@ -109,7 +109,8 @@ func TestSetWithTTLWhileHeld(t *testing.T) {
 	}
 }
 
-// The names of others cannot move the cursor, nor end a line.
+// clean escapes control characters, so that a user-chosen name cannot move the cursor or break a
+// line.
 func TestClean(t *testing.T) {
 	for in, want := range map[string]string{
 		"/a b/ö": "/a b/ö", "a\x1b[2Jb\nc": `a\x1b[2Jb\nc`, "\xff": `\xff`, "\u202e": `\u202e`,
@@ -125,8 +126,8 @@ type fullDisk struct{}
 
 func (fullDisk) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
-// An answer that cannot be written is none: not the "no" that makes a script go the other way, and
-// not "done".
+// A command that cannot write its output exits as uncertain, so that a script takes the result for
+// neither "no" nor "done".
 func TestAnswerCannotBeWritten(t *testing.T) {
 	useCell(t)
 	for _, args := range []string{

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// A flag that is given and empty is refused, whatever it is and however it is typed: "not given"
-// would mean something else.
+// Every flag rejects an empty value, because treating the flag as absent would change the command's
+// meaning.
 func TestEmptyFlagIsRefused(t *testing.T) {
 	bare(t)
 	for _, k := range allCommands() {
@@ -30,7 +30,7 @@ func TestEmptyFlagIsRefused(t *testing.T) {
 	}
 }
 
-// A script that has lost its variable changes nothing.
+// A write with an empty condition, as from an unset shell variable, fails and changes nothing.
 func TestEmptyConditionChangesNothing(t *testing.T) {
 	useCell(t)
 	if code, _, errs := typed(t, "", "set", "/a", "of the holder"); code != exitDone {

@@ -2,7 +2,7 @@ package chubbycmd
 
 import "testing"
 
-// No command leaves a cell in which nobody can change the lists.
+// No command can leave a cell in which nobody may change the access control lists.
 func TestAdministratorStays(t *testing.T) {
 	useCell(t)
 	runScript(t, []scriptLine{

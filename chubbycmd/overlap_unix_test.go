@@ -22,8 +22,8 @@ import (
 
 var rounds = flag.Int("rounds", 1, "how often TestNoOverlap does each of five things to a holder")
 
-// Two holders take turns at writing to one pipe. Whatever happens to the one whose turn it is, it
-// has written its last line before the other writes its first.
+// Under chubby lock, a holder's program writes its last line before the next holder's program
+// writes its first, whatever fault hits the holder.
 //
 //	go test -run TestNoOverlap ./chubbycmd -rounds 40 -timeout 30m
 func TestNoOverlap(t *testing.T) {

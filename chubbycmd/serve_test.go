@@ -21,8 +21,8 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// Whoever looks after the process starts it again where that helps, with or without pages. Where it
-// does not, these say why.
+// chubby serve exits after a fault that a restart can fix. After other faults it keeps serving its
+// HTTP pages, which explain the fault.
 func TestServeEndsWhereAStartHelps(t *testing.T) {
 	for _, tt := range []struct {
 		fault error
@@ -65,8 +65,8 @@ func TestServeEndsWhereAStartHelps(t *testing.T) {
 	}
 }
 
-// The HTTP server says each second that it has no file descriptor. The node's log has that in its
-// own form, once.
+// The node logs a repeating HTTP server error, such as a lack of file descriptors, once and in its
+// own log format.
 func TestComplaintsAreFew(t *testing.T) {
 	var said bytes.Buffer
 	log := newHTTPErrorLog(slog.New(slog.NewTextHandler(&said, nil)))
@@ -78,8 +78,8 @@ func TestComplaintsAreFew(t *testing.T) {
 	}
 }
 
-// A node that cannot run says what to do about it on its own machine. The rest of the cell may be
-// well.
+// When a node cannot run, chubby serve suggests a fix on that machine, because the rest of the cell
+// may be healthy.
 func TestServeNamesCures(t *testing.T) {
 	for _, tt := range []struct {
 		err        error
@@ -104,8 +104,8 @@ func TestServeNamesCures(t *testing.T) {
 	}
 }
 
-// systemd starts a member again for as long as its trouble may pass, and not if it would end in the
-// same way each time: the unit goes by the exit code.
+// The exit code of chubby serve lets the systemd unit restart a member after a temporary fault, but
+// not after a permanent fault.
 func TestServeTellsWhetherAStartHelps(t *testing.T) {
 	unit, err := os.ReadFile("../examples/systemd/chubby.service")
 	if err != nil {
@@ -137,7 +137,8 @@ func TestServeTellsWhetherAStartHelps(t *testing.T) {
 	}
 }
 
-// A node does not put its files among those of others, and finds its own again.
+// chubby serve refuses a directory with unrelated files, unless the directory already has the
+// node's data.
 func TestServeAmongOthersFiles(t *testing.T) {
 	dir := t.TempDir()
 	secret := write(t, filepath.Join(dir, "secret"), credential.NewSecret())
@@ -159,8 +160,8 @@ func TestServeAmongOthersFiles(t *testing.T) {
 	}
 }
 
-// Replicas without a list of names need a name that leads to them, and an address that others can
-// reach.
+// chubby serve --expect fails with a usage error unless it has a join address, a listen address,
+// and TLS or a secret.
 func TestServeExpects(t *testing.T) {
 	for _, tt := range []struct{ args, want string }{
 		{"serve --expect 3", "Join is empty"},

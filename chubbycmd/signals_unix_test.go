@@ -13,7 +13,8 @@ import (
 	"time"
 )
 
-// Whoever ends a program under chubby, it is told once: to many the second time means "at once".
+// A program under chubby gets a stop signal exactly once, however it is stopped, because many
+// programs treat a second signal as "exit immediately".
 func TestProgramIsToldOnce(t *testing.T) {
 	addr := cell(t)
 	if code, _, errs := typed(t, "", "set", "/watch", "x", "--addrs", addr, "--timeout", "1m"); code != exitDone {

@@ -15,8 +15,8 @@ import (
 	"github.com/chubbygo/chubby/internal/node/epoch"
 )
 
-// A backup takes the place of a file and of nothing else: into a pipe it is written, and a link
-// still leads where it led.
+// chubby backup replaces only regular files: it writes into a pipe, and leaves a symbolic link in
+// place.
 func TestBackupLeavesWhatIsNoFile(t *testing.T) {
 	useCell(t)
 	t.Chdir(t.TempDir())
@@ -73,8 +73,8 @@ func TestBackupLeavesWhatIsNoFile(t *testing.T) {
 	}
 }
 
-// A closed input is no empty file, and nobody gets a backup that goes to a closed output. An input
-// that somebody has made empty is.
+// chubby set rejects a closed stdin and chubby backup rejects a closed stdout, but an empty stdin
+// is a valid value.
 func TestClosedStreams(t *testing.T) {
 	useCell(t)
 	for _, c := range []struct {

@@ -12,7 +12,7 @@ import (
 	"github.com/chubbygo/chubby/internal/config/credential"
 )
 
-// bare takes away whatever says in this process's surroundings which cell is meant.
+// bare removes all environment settings that could select a cell.
 func bare(t *testing.T) (home string) {
 	t.Helper()
 	for _, v := range os.Environ() {
@@ -72,7 +72,8 @@ func wantSetting(t *testing.T, shown map[string][2]string, name, value, source s
 	}
 }
 
-// A flag counts before the environment, that before a file, and each value for itself.
+// For each setting, a flag overrides the environment, and the environment overrides the
+// configuration file.
 func TestWhichCell(t *testing.T) {
 	home := bare(t)
 	shown := settingsShown(t)
@@ -107,7 +108,8 @@ func TestWhichCell(t *testing.T) {
 	wantSetting(t, shown, "config", old, "--config")
 }
 
-// What cannot be meant is refused with its cure, in one line, before anything is done.
+// A command rejects invalid usage before it does anything, with a one-line error that says how to
+// fix it.
 func TestRefusals(t *testing.T) {
 	home := bare(t)
 	short := write(t, filepath.Join(home, "short"), "secret")
@@ -155,7 +157,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// Who has misspelt a variable means another cell than the one that would answer.
+// A command rejects a misspelled CHUBBY_ variable, because it might otherwise contact the wrong
+// cell.
 func TestStrangeVariables(t *testing.T) {
 	for name, says := range map[string]string{
 		"CHUBBY_ADDRESS": "is it CHUBBY_ADDRS?", "CHUBBY_SECRET": "CHUBBY_SECRET_FILE",
@@ -175,7 +178,7 @@ func TestStrangeVariables(t *testing.T) {
 	settingsShown(t)
 }
 
-// A secret that every user of the machine can read is told of, and no other.
+// A command warns about a secret file only if every user of the machine can read it.
 func TestSecretsOfAll(t *testing.T) {
 	if os.PathSeparator != '/' {
 		t.Skip("needs permissions of files")

@@ -49,7 +49,8 @@ func serveOptionsOf(flags map[string]string, args ...string) (chubby.Options, er
 	return c.serveOptions(flags)
 }
 
-// A variable counts before ChubbyGo's file also if it says what the default is.
+// An environment variable overrides ChubbyGo's configuration file, even if the variable is set to
+// the default value.
 func TestVariablesCountBeforeTheServerFile(t *testing.T) {
 	file := write(t, filepath.Join(bare(t), "server_config.json"), `{"myport": ":8901", "raftstatefilename": "state.hdb",
 		"persistencestrategy": "no", "chubbygomapstrategy": "syncmap", "maxreries": 3}`)
@@ -66,6 +67,8 @@ func TestVariablesCountBeforeTheServerFile(t *testing.T) {
 	}
 }
 
+// chubby serve and chubby restore create no cell whose name or directory has unexpanded shell
+// syntax.
 func TestNoCellUnderAMistypedName(t *testing.T) {
 	t.Chdir(bare(t))
 	t.Setenv("CHUBBY_LOG_LEVEL", "error")

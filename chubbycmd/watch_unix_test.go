@@ -15,8 +15,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// Who ends a watch ends the program that it runs, and what that has started; they may leave things
-// in order.
+// Stopping chubby watch also stops its program and that program's children, and gives them time to
+// clean up.
 func TestWatchEndsProgram(t *testing.T) {
 	useCell(t)
 	if code, _, errs := typed(t, "", "set", "/a", "b"); code != 0 {
@@ -51,7 +51,7 @@ func TestWatchEndsProgram(t *testing.T) {
 	}
 }
 
-// A watch that has lost events says what is gone, and not again what it has said.
+// After losing events, chubby watch reports the deleted keys and does not repeat earlier output.
 func TestWatchTellsWhatWent(t *testing.T) {
 	bare(t)
 	addr := cell(t)

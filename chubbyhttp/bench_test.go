@@ -11,7 +11,7 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// What Prometheus costs a node each time that it asks.
+// BenchmarkMetrics measures the cost of one Prometheus scrape of a node.
 func BenchmarkMetrics(b *testing.B) {
 	n, err := chubby.Open(chubby.Options{})
 	if err != nil {
@@ -28,7 +28,7 @@ func BenchmarkMetrics(b *testing.B) {
 	}
 }
 
-// What it costs a request to come in at another replica.
+// BenchmarkToLeader measures the cost of forwarding a request from a follower to the leader.
 func BenchmarkToLeader(b *testing.B) {
 	n, err := chubby.Open(chubby.Options{})
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/chubbygo/chubby/internal/state/level"
 )
 
-// get asks a handler as curl does, or as a browser.
+// get sends a GET request with the given Accept header to a handler.
 func get(h http.Handler, path, accept string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest("GET", path, nil)
 	if accept != "" {
@@ -27,6 +27,7 @@ func get(h http.Handler, path, accept string) *httptest.ResponseRecorder {
 	return w
 }
 
+// Handler serves each of its paths with the right content type, however the prefix is spelled.
 func TestPaths(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1)
@@ -67,7 +68,7 @@ func TestPaths(t *testing.T) {
 	})
 }
 
-// A liveness probe restarts what a restart mends, and nothing else.
+// The liveness probe fails only for faults that a restart can fix.
 func TestLivez(t *testing.T) {
 	for _, tt := range []struct {
 		fault error
@@ -88,8 +89,8 @@ func TestLivez(t *testing.T) {
 	}
 }
 
-// A node that has lost the majority runs, and is not ready; it is again when the others are back.
-// One that was closed does not run.
+// A node that has lost quorum passes /running but fails /readyz until quorum returns. A closed node
+// fails /running too.
 func TestLostMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
@@ -128,8 +129,8 @@ func TestLostMajority(t *testing.T) {
 	})
 }
 
-// A member that stopped by a fault which a restart does not mend keeps its process, and its pod is
-// not ready.
+// A member that stopped for a reason that a restart cannot fix passes /livez but fails /running, so
+// Kubernetes keeps its process and marks the pod as not ready.
 func TestStoppedMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
@@ -147,6 +148,8 @@ func TestStoppedMember(t *testing.T) {
 	})
 }
 
+// status.json lists the members and settings, and only the Raft leader reports the figures that
+// followers cannot know.
 func TestStatusJSON(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)

@@ -13,8 +13,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// A client whose answer is open at a handover gets the whole answer or an error, at the leader and at
-// another replica.
+// A client whose response is in progress during a leader change gets the whole response or an
+// error, whether it is connected to the leader or to a follower.
 func TestAnswerAtHandoverIsWholeOrFails(t *testing.T) {
 	// events writes "a", and "b" after the time d unless its context ends first.
 	events := func(d time.Duration) http.HandlerFunc {

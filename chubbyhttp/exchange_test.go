@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// A client stops in the middle of an upload or a download. Lead returns all the same.
+// Lead returns when the leadership ends, even if a client has stalled in an upload or a download.
 func TestStalledClientDoesNotKeepLead(t *testing.T) {
 	node := openNode(t)
 	var cases sync.WaitGroup // most of the time they wait
@@ -69,7 +69,7 @@ func TestStalledClientDoesNotKeepLead(t *testing.T) {
 	}
 }
 
-// An HTTP/2 client has allowed much data, and then its machine takes no more bytes.
+// Lead returns even if an HTTP/2 client grants a large flow-control window and then stops reading.
 func TestFrozenHTTP2ClientDoesNotKeepLead(t *testing.T) {
 	runs, began := newSignal()
 	leader := site{tls: true, next: func(w http.ResponseWriter, _ *http.Request) {
@@ -111,7 +111,8 @@ func (c freezingConn) Read(p []byte) (int, error) {
 	}
 }
 
-// The rest of an interrupted body must not be read as the next request of the connection.
+// The server closes the connection after an interrupted request body, so that the rest of the body
+// is not read as the next request.
 func TestInterruptedBodyEndsTheConnection(t *testing.T) {
 	node := openNode(t)
 	for _, answersFirst := range []bool{false, true} {
@@ -136,9 +137,8 @@ func TestInterruptedBodyEndsTheConnection(t *testing.T) {
 	}
 }
 
-// The leader gives way again and again under load, while every replica has stalled uploads, paused
-// downloads, event streams and WebSockets open. The next leader serves within Drain and a second,
-// and no former leader begins a request or gets a message.
+// Stalled uploads, downloads, event streams and WebSockets delay each leader change by at most
+// Drain plus one second. A former leader starts no request and receives no message.
 func TestStalledClientsInRollingRestarts(t *testing.T) {
 	var newest, open atomic.Uint64
 	note := func(r *http.Request) {
@@ -250,8 +250,8 @@ func (s *service) send(i int, text string) net.Conn {
 	return conn
 }
 
-// The leader's machine falls silent. A follower ends what it had open to it when the cell has
-// replaced it.
+// A follower aborts the requests that it forwarded to an unreachable leader once the cell has
+// replaced that leader.
 func TestFollowerLeavesASilentLeader(t *testing.T) {
 	next := func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
@@ -288,7 +288,8 @@ func TestFollowerLeavesASilentLeader(t *testing.T) {
 	})
 }
 
-// A handler that looks at no context keeps the leadership, but no request waits longer than Wait.
+// No request waits longer than Wait, even while a handler that ignores its context delays the
+// leader change.
 func TestWaitHoldsDuringDrain(t *testing.T) {
 	var finish chan struct{}
 	inService(t, func(http.ResponseWriter, *http.Request) { <-finish }, func(t *testing.T, s *service) {

@@ -21,9 +21,8 @@ var (
 	sameRequests = flag.Int("same.requests", 60, "requests for each pair of protocols in TestAnyRequestIsTheSame")
 )
 
-// Random requests go once to the leader and once to a follower, through routers and middleware.
-// What next sees and what the client gets must be equal, but for the list in the comment of
-// ToLeader.
+// A random request gives the handler the same input and the client the same response, whether it is
+// sent to the leader or to a follower. The doc comment of ToLeader lists the allowed differences.
 func TestAnyRequestIsTheSame(t *testing.T) {
 	node := openNode(t)
 	for i, tt := range []struct {

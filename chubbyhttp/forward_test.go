@@ -23,7 +23,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// A GET whose handler panics runs once, also when net/http has idle connections to try it on.
+// A forwarded GET whose handler panics runs once, even if net/http could retry it on idle
+// connections.
 func TestPanicRunsOnce(t *testing.T) {
 	node := openNode(t)
 	for _, tls := range []bool{false, true} {
@@ -46,7 +47,7 @@ func TestPanicRunsOnce(t *testing.T) {
 	}
 }
 
-// A client gives up while nobody leads. Its request is not begun, here or elsewhere.
+// No replica starts a request whose client gave up while there was no leader.
 func TestRequestOfAClientThatLeft(t *testing.T) {
 	next := func(_ http.ResponseWriter, r *http.Request) { t.Errorf("%s was begun", r.Method) }
 	inService(t, next, func(t *testing.T, s *service) {
@@ -68,6 +69,7 @@ func TestRequestOfAClientThatLeft(t *testing.T) {
 	})
 }
 
+// A follower responds with 413 to an oversized body and with 400 to a malformed request.
 func TestErrorsOfTheClient(t *testing.T) {
 	node := openNode(t)
 	s := site{next: echoBody}
@@ -85,7 +87,8 @@ func TestErrorsOfTheClient(t *testing.T) {
 	}
 }
 
-// The client sends each row only when it has the answer to the row before.
+// A follower streams the response while the request body is still arriving. The client sends each
+// row only after the response to the previous row.
 func TestAnswerWhileTheBodyComes(t *testing.T) {
 	node := openNode(t)
 	for _, tls := range []bool{false, true} {
@@ -117,6 +120,8 @@ func TestAnswerWhileTheBodyComes(t *testing.T) {
 	}
 }
 
+// The leader's handler sees the TLS certificate of a direct caller, but not the certificate of a
+// forwarding follower.
 func TestNextDoesNotSeeTheCertificateOfAReplica(t *testing.T) {
 	leader, follower := site{tls: true, next: func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, len(r.TLS.PeerCertificates))
@@ -127,8 +132,8 @@ func TestNextDoesNotSeeTheCertificateOfAReplica(t *testing.T) {
 	wantPrefix(t, summarize(follower.Transport.RoundTrip(r)), "200 1") // a caller's certificate stays
 }
 
-// The replicas speak HTTP/2, which has no upgrades. The client sends before the upgrade is
-// answered.
+// A follower forwards a connection upgrade over HTTPS, although the replicas normally use HTTP/2,
+// which has no upgrades. The client sends data before it gets the response.
 func TestUpgradeOverHTTPS(t *testing.T) {
 	node := openNode(t)
 	leader := site{tls: true, next: func(w http.ResponseWriter, _ *http.Request) {
@@ -146,6 +151,7 @@ func TestUpgradeOverHTTPS(t *testing.T) {
 	wantPrefix(t, line, "early")
 }
 
+// A follower with an ordinary http.Transport can forward to an HTTPS leader.
 func TestPlainTransportReachesHTTPS(t *testing.T) {
 	leader, follower := site{tls: true, next: echoBody}.startPair(t, openNode(t).Client)
 	plain := new(http.Transport)
@@ -155,6 +161,8 @@ func TestPlainTransportReachesHTTPS(t *testing.T) {
 	wantPrefix(t, follower.ask(t, "POST", "/", "x"), "200 x")
 }
 
+// A follower that forwards through an HTTP proxy asks the proxy for the leader's address, not for
+// the request's Host.
 func TestProxyIsAskedForTheLeader(t *testing.T) {
 	node := openNode(t)
 	for _, custom := range []bool{false, true} {
@@ -185,8 +193,8 @@ func TestProxyIsAskedForTheLeader(t *testing.T) {
 	}
 }
 
-// A RoundTripper sends a body without waiting for 100 Continue. No request is lost by that when it
-// meets a leader that does not take it yet.
+// A follower loses no request body when the leader is not ready yet, even if a custom RoundTripper
+// sends the body without waiting for 100 Continue.
 func TestRoundTripperKeepsTheBody(t *testing.T) {
 	inService(t, echoBody, func(t *testing.T, s *service) {
 		conns := s.handlers[0].Transport
@@ -203,7 +211,8 @@ func TestRoundTripperKeepsTheBody(t *testing.T) {
 	})
 }
 
-// A leader has crashed, and a leader of another election has its address now.
+// The leader of another election that has taken over a crashed leader's address refuses requests
+// meant for the crashed leader.
 func TestOtherElectionRefuses(t *testing.T) {
 	for _, otherCell := range []bool{false, true} {
 		inService(t, func(http.ResponseWriter, *http.Request) { t.Error("next ran") }, func(t *testing.T, s *service) {
@@ -234,8 +243,8 @@ func TestOtherElectionRefuses(t *testing.T) {
 	}
 }
 
-// The leader publishes a listener that serves the handler without the follower's prefix, or below
-// another router.
+// Forwarding works if the leader serves the handler without the follower's path prefix, and fails
+// with 503 if the leader uses a different prefix.
 func TestHandlerIsMountedDifferently(t *testing.T) {
 	node := openNode(t)
 	for prefix, want := range map[string]string{"": "200 /7 x", "/shop": "503"} {
@@ -265,6 +274,7 @@ func (w gzipWriter) WriteHeader(code int) {
 	w.ResponseWriter.WriteHeader(code)
 }
 
+// A forwarded response is compressed only once when both replicas use gzip middleware.
 func TestAnswerIsCompressedOnce(t *testing.T) {
 	compress := func(h http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -281,7 +291,7 @@ func TestAnswerIsCompressedOnce(t *testing.T) {
 	wantPrefix(t, follower.ask(t, "POST", "/", "order"), "200 order")
 }
 
-// A leader that publishes all interfaces is dialled at the host of its node.
+// A follower dials the host of the leader's node if the leader has published a wildcard address.
 func TestWildcardAddress(t *testing.T) {
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -310,7 +320,7 @@ func TestWildcardAddress(t *testing.T) {
 	}
 }
 
-// listening is a network whose listener is open already, so that nobody else takes its port.
+// listening is a network whose listener is already open, so that no other test can take its port.
 type listening struct{ net.Listener }
 
 func (l listening) Listen(context.Context, string) (net.Listener, error) { return l.Listener, nil }
@@ -319,7 +329,8 @@ func (listening) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", addr)
 }
 
-// The cell knows no host of a dialled Client, so such a leader is told at once.
+// A leader on a remote client logs the problem at once if it publishes a wildcard address, because
+// the cell does not know a remote client's host.
 func TestWildcardOfADialledLeader(t *testing.T) {
 	inService(t, echoBody, func(t *testing.T, s *service) {
 		client := s.cell.Dial()

@@ -7,7 +7,7 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// Users' text stays text, whatever is in it.
+// The metrics output escapes special characters in text that users supply.
 func TestMetricsText(t *testing.T) {
 	cell := chubby.Label{Name: "cell", Value: "a\"b\\c\nd\xff}"}
 	got := string(appendMetrics(nil, []chubby.Metric{

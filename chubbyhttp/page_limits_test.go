@@ -13,9 +13,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// A cell with a leader and a majority refuses calls, because one of its limits is reached. The
-// first line of the page says which calls and why, the probe for readiness fails, and the metric of
-// the alert names the limit. When there is room again all is well.
+// When a healthy cell refuses calls because it has reached a limit, the status page and a metric
+// name the limit and the readiness probe fails. All three recover once there is room again.
 func TestPagesTellWhatIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1, func(o *chubby.Options) {

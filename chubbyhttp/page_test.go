@@ -14,8 +14,8 @@ import (
 
 const browser = "text/html,application/xhtml+xml,*/*;q=0.8"
 
-// Any node shows the cell, as the members themselves tell it; without their answers it tells after
-// a second what it knows.
+// Any node's status page shows what each member reports. If members do not respond within a second,
+// the page shows what the node itself knows.
 func TestPage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
@@ -56,8 +56,8 @@ func TestPage(t *testing.T) {
 	})
 }
 
-// Whoever reloads the page does not make the members work: all who look within a second share one
-// round.
+// All requests for the status page within one second share one probe of the members, so reloading
+// the page adds no load to the cell.
 func TestPageAsksOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
@@ -91,7 +91,7 @@ func TestPageAsksOnce(t *testing.T) {
 	})
 }
 
-// Names are text, whoever chose them.
+// The status page escapes user-chosen names, in both HTML and plain text.
 func TestPageShowsText(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const id = `<script>"&n0`

@@ -92,8 +92,8 @@ func (p *replica) resign() {
 	<-p.ended
 }
 
-// All replicas are restarted, one after the other and the leader each time, while clients go on. No
-// request fails, each order is made once, and no leader writes after its successor.
+// During a rolling restart that always hits the leader, no request fails, each order runs once, and
+// no leader writes after its successor.
 func TestRollingRestart(t *testing.T) {
 	cell := chubbytest.NewCell(t, 3)
 	cell.Leader()

@@ -10,7 +10,7 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// HTTP runs over the cell's network in virtual time, and meets the cell's faults.
+// HTTP works over the test cell's network in virtual time, and is subject to the cell's partitions.
 func TestHTTPOnTheCellsNetwork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)

@@ -28,8 +28,8 @@ const (
 	heartbeat = 500 * time.Millisecond
 )
 
-// cell is one of processes, as the pages have it: web-0, web-1 and web-2 found it, and web-3 may
-// join.
+// cell is the cell of processes that the pages describe: web-0, web-1 and web-2 bootstrap it, and
+// web-3 may join.
 type cell struct {
 	bin    string // directory with the command
 	home   string // of the nodes
@@ -64,8 +64,8 @@ func newCell(t *testing.T) *cell {
 	return c
 }
 
-// freePort finds one that systems do not give to who asks for any, so that it is still free when a
-// node comes back to it.
+// freePort finds a free port outside the ephemeral range, so that the port is still free when a
+// node restarts.
 func freePort(t *testing.T, taken []int) int {
 	t.Helper()
 	for range 1000 {

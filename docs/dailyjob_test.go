@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// The daily job of command.md runs until it has succeeded once. Cron mails all output, so the job is
-// silent if all is well, and ends with an error otherwise.
+// The daily job in command.md runs until it has succeeded once. The job prints nothing unless it
+// fails, because cron mails all output.
 func TestDailyJob(t *testing.T) {
 	if _, err := exec.LookPath("sh"); err != nil || runtime.GOOS == "windows" || testing.Short() {
 		t.Skip("takes a shell, and some seconds")

@@ -23,8 +23,8 @@ func leads(electors []*recipes.Elector) (list []int) {
 	return list
 }
 
-// One of three leads; when it is closed the next does at once, and when its process dies, after its
-// lease.
+// Exactly one of three Electors leads. The next Elector takes over at once after Close, and after
+// one lease if the leader crashes.
 func TestElector(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
@@ -68,7 +68,7 @@ func TestElector(t *testing.T) {
 	})
 }
 
-// What the cell refuses is told, and tried again, less and less often.
+// An Elector reports a campaign that the cell refuses, and retries with backoff until it succeeds.
 func TestElectorRefused(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Leader().Client

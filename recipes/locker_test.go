@@ -12,8 +12,7 @@ import (
 	"github.com/chubbygo/chubby/recipes"
 )
 
-// Three schedulers whose clocks are apart by any part of the interval run a job once in each
-// interval, also when one of them dies.
+// Three schedulers with skewed clocks run a job once per interval, even if one scheduler dies.
 func TestLocker(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -72,7 +71,8 @@ func TestLocker(t *testing.T) {
 	})
 }
 
-// A Locker refuses what is no lock, and a clock of the future that was wrong does not stop a job.
+// A Locker rejects invalid arguments, and a recorded run time in the far future does not block a
+// job.
 func TestLockerArguments(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Leader().Client
@@ -102,8 +102,8 @@ func TestLockerArguments(t *testing.T) {
 	})
 }
 
-// A job that is due while the cell has no majority is left out, and does not begin when the cell is
-// back. The next run is another one.
+// A Locker skips a job that is due while the cell has no quorum, and does not start that run late
+// when quorum returns.
 func TestLockerInOutage(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -129,8 +129,7 @@ func TestLockerInOutage(t *testing.T) {
 	})
 }
 
-// A run that fails does not count, also if it failed because the lock was lost. One that succeeds
-// does.
+// Locker.Run records only successful runs, so a job that fails or loses its lock can run again.
 func TestLockerRun(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
@@ -172,7 +171,7 @@ func TestLockerRun(t *testing.T) {
 	})
 }
 
-// A job panics, and its scheduler recovers. The run has failed, so it does not count.
+// Locker.Run does not record a job that panics, so the job can run again.
 func TestLockerRunPanics(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		jobs, err := recipes.NewLocker[*chubby.Lock](cell.Leader().Client, "/jobs", time.Hour)

@@ -15,7 +15,7 @@ import (
 	"github.com/chubbygo/chubby/recipes"
 )
 
-// floor sees who works on what.
+// floor records which instance works on which part.
 type floor struct {
 	t  *testing.T
 	mu struct {
@@ -107,9 +107,8 @@ func even(t *testing.T, counts map[string]int, instances, parts int) {
 	}
 }
 
-// A hundred instances share a thousand parts. They stop and start, and a third of them dies or is
-// cut off with the node that they stand on. No part is ever worked on twice, and each is worked on
-// again a lease after the last fault.
+// No part has two workers while 100 instances that share 1,000 parts restart, crash or are
+// partitioned. Every part has a worker again one lease after the last fault.
 func TestShards(t *testing.T) {
 	const instances, parts = 100, 1000
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
@@ -194,8 +193,8 @@ func TestShards(t *testing.T) {
 	}, noGrace)
 }
 
-// An error of the function gives all parts to others, and Run returns it; a function that is done
-// early is not called again.
+// If the work function fails, Shards.Run hands all parts to other instances and returns the error.
+// A function that finishes early is not called again.
 func TestShardsFunction(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
@@ -247,7 +246,7 @@ func TestShardsFunction(t *testing.T) {
 	})
 }
 
-// An instance comes back although the disks were full when its new session began.
+// An instance rejoins even if the cell's disks were full when it opened its new session.
 func TestShardsFullDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
@@ -276,6 +275,7 @@ func TestShardsFullDisk(t *testing.T) {
 	}, noGrace)
 }
 
+// NewShards and Run reject invalid paths, parts, instances and functions.
 func TestShardsArguments(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Leader().Client

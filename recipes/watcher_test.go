@@ -11,7 +11,7 @@ import (
 	"github.com/chubbygo/chubby/recipes"
 )
 
-// An Update calls back every other Watcher once, and not its own.
+// Update calls the callback of every other Watcher once, but not the caller's own callback.
 func TestWatcher(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
@@ -51,8 +51,8 @@ func TestWatcher(t *testing.T) {
 	wantErr(t, err, chubby.ErrBadOptions)
 }
 
-// An Update while the cell is away returns soon, since programs stand still meanwhile, and is told
-// when the cell is back.
+// Update returns quickly during an outage, because its caller is blocked meanwhile, and the other
+// Watchers are notified after the outage.
 func TestWatcherInOutage(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -92,7 +92,7 @@ func TestWatcherInOutage(t *testing.T) {
 	})
 }
 
-// What no attempt would change is told at once.
+// Update returns an error that a retry cannot fix, such as ErrIsDir.
 func TestWatcherRefused(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Leader().Client
@@ -105,8 +105,7 @@ func TestWatcherRefused(t *testing.T) {
 	})
 }
 
-// A program that starts before the cell has a majority does not hang with its Watcher, and hears of
-// everything later.
+// NewWatcher returns before the cell has quorum, and the Watcher reports changes once quorum forms.
 func TestWatcherBeforeCell(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()

@@ -24,8 +24,8 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// Three configurations are loaded in turn, as by `caddy reload`: the node stays the same, and goes
-// with the last one.
+// Caddy keeps the same node across configuration reloads, and closes the node with the last
+// configuration.
 func TestReload(t *testing.T) {
 	t.Setenv("XDG_DATA_HOME", t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
@@ -102,8 +102,8 @@ func (p page) Close() error {
 	return nil
 }
 
-// After a reload the node logs to where the new configuration says, and after one that is refused
-// to where it did before.
+// After a reload the node uses the new configuration's log, and after a rejected reload it keeps
+// the old log.
 func TestReloadLog(t *testing.T) {
 	t.Setenv("XDG_DATA_HOME", t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
@@ -151,8 +151,8 @@ func TestReloadLog(t *testing.T) {
 	told("second", "under the second again")
 }
 
-// A Caddy that dials a cell starts although nobody answers, and has its certificates when somebody
-// does.
+// Caddy as a remote client starts while the cell is unreachable, and loads its certificates once
+// the cell responds.
 func TestCellComesLater(t *testing.T) {
 	t.Setenv("XDG_DATA_HOME", t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
@@ -191,8 +191,8 @@ func TestCellComesLater(t *testing.T) {
 	}
 }
 
-// A fault of the disk stops the cell's node in Caddy, which goes on. When the disk is well,
-// certificates can be stored again.
+// Caddy reopens a node that a disk fault has stopped, and stores certificates again once the disk
+// works.
 func TestNodeIsOpenedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var broken atomic.Bool
@@ -233,6 +233,7 @@ func TestNodeIsOpenedAgain(t *testing.T) {
 	})
 }
 
+// The Caddyfile parser reads the storage options, and explains invalid options.
 func TestCaddyfile(t *testing.T) {
 	read := func(text string) (Storage, error) {
 		var s Storage

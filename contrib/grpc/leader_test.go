@@ -94,7 +94,7 @@ func (r *replica) resign() {
 	<-r.ended
 }
 
-// The leader is moved round while clients go on. No call fails, and each order is made once.
+// During repeated switchovers under load, no gRPC call fails and each order runs once.
 func TestLeaderSwitchover(t *testing.T) {
 	cell := chubbytest.NewCell(t, 3)
 	cell.Leader()
@@ -142,8 +142,8 @@ func TestLeaderSwitchover(t *testing.T) {
 	}
 }
 
-// All servers are restarted, one after the other and the leader each time, while clients go on. No
-// call fails, each order is made once, and no leader writes after its successor.
+// During a rolling restart that always hits the leader, no gRPC call fails, each order runs once,
+// and no leader writes after its successor.
 func TestLeaderRollingRestart(t *testing.T) {
 	cell := chubbytest.NewCell(t, 3)
 	cell.Leader()
@@ -221,7 +221,7 @@ func TestLeaderRollingRestart(t *testing.T) {
 	}
 }
 
-// A server that does not lead refuses calls, and so does one whose successor the client knows.
+// A server refuses calls if it is not the leader, or if the client already knows a newer leader.
 func TestLeaderRefuses(t *testing.T) {
 	cell := chubbytest.NewCell(t, 1)
 	next := &resource{made: make(map[string]int)}

@@ -86,7 +86,7 @@ func (c *chat) talk(i int, s grpc.ServerStream) error {
 
 func (c *chat) addr(i int) string { return fmt.Sprintf("r%d:80", i) }
 
-// elect has server i lead at path. It returns what ends that.
+// elect makes server i the leader at path, and returns a function that resigns.
 func (c *chat) elect(i int, path string) (resign func()) {
 	ctx, stop := context.WithCancel(c.t.Context())
 	leads, ended := make(chan struct{}, 1), make(chan struct{})
@@ -135,7 +135,7 @@ func say(s grpc.ClientStream, text string) error {
 	return s.RecvMsg(new(message))
 }
 
-// The leader gives way again and again, with an idle stream and one that its client does not read.
+// An idle stream and a stream that the client does not read do not block repeated leader changes.
 func TestOpenStreamsInRollingRestarts(t *testing.T) {
 	inChat(t, func(t *testing.T, c *chat) {
 		resign := c.elect(0, orders)
@@ -163,7 +163,8 @@ func TestOpenStreamsInRollingRestarts(t *testing.T) {
 	})
 }
 
-// The leader is cut off from the cell. Clients can still reach it, or its machine is silent.
+// A stream fails when its leader is partitioned from the cell, whether or not the client can still
+// reach that leader.
 func TestStreamEndsWithItsLeader(t *testing.T) {
 	for silent, target := range map[bool]string{false: "passthrough:///r0:80", true: "chubby-leader://" + orders} {
 		inChat(t, func(t *testing.T, c *chat) {
@@ -188,6 +189,7 @@ func TestStreamEndsWithItsLeader(t *testing.T) {
 	}
 }
 
+// A panic in a stream handler reaches the recovery interceptor earlier in the chain.
 func TestPanicReachesEarlierInterceptors(t *testing.T) {
 	inChat(t, func(t *testing.T, c *chat) {
 		c.elect(0, orders)
@@ -198,7 +200,8 @@ func TestPanicReachesEarlierInterceptors(t *testing.T) {
 	})
 }
 
-// A leader has crashed, and the leader of another election has its address now.
+// The leader of another election that has taken over a crashed leader's address refuses calls meant
+// for the crashed leader.
 func TestOtherElectionRefuses(t *testing.T) {
 	inChat(t, func(t *testing.T, c *chat) {
 		if _, err := c.cell.Node(1).Campaign(t.Context(), orders, []byte(c.addr(0))); err != nil {
@@ -214,7 +217,8 @@ func TestOtherElectionRefuses(t *testing.T) {
 	})
 }
 
-// The cell knows no host of a dialled Client.
+// A call fails with an error that names the fix if a leader on a remote client publishes a wildcard
+// address. The cell does not know a remote client's host.
 func TestWildcardIsExplained(t *testing.T) {
 	inChat(t, func(t *testing.T, c *chat) {
 		if _, err := c.cell.Dial().Campaign(t.Context(), orders, []byte("[::]:80")); err != nil {

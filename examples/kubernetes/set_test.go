@@ -16,11 +16,12 @@ import (
 
 var rounds = flag.Int("rounds", 0, "how many more things happen to the StatefulSet, by chance")
 
-// What Kubernetes does to the pods of the manifest, with real processes: all are started at once,
-// or one after the other; an update restarts each; all come back with other addresses; a volume is
-// lost; all but one are killed. Nobody helps, and the data stays.
+// A cell of real processes keeps its data without an operator through parallel and ordered starts,
+// a rolling update, address changes, a lost volume and the loss of all pods but one.
 //
-// The long version is go test ./examples/kubernetes -run TestStatefulSet -rounds 50 -timeout 1h.
+// The long version is
+//
+//	go test ./examples/kubernetes -run TestStatefulSet -rounds 50 -timeout 1h
 func TestStatefulSet(t *testing.T) {
 	s := newSet(t, 3)
 

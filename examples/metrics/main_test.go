@@ -15,6 +15,7 @@ import (
 	chubbyprom "github.com/chubbygo/chubby/contrib/prometheus"
 )
 
+// The example prints metrics from both Prometheus and OpenTelemetry.
 func TestRun(t *testing.T) {
 	var out strings.Builder
 	if err := run(&out); err != nil {
@@ -27,7 +28,7 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// Both libraries have everything, with its values and labels, and find nothing wrong with it.
+// Prometheus and OpenTelemetry both export every metric with its values and labels.
 func TestBothHaveAll(t *testing.T) {
 	opened := time.Now()
 	node, err := chubby.Open(chubby.Options{Cell: "orders"})

@@ -21,7 +21,7 @@ func listen(t *testing.T) net.Listener {
 	return l
 }
 
-// order sends one to addr, and tells which replica gave it this number.
+// order sends an order to addr, expects the given number, and returns the replica that served it.
 func order(t *testing.T, addr net.Addr, number int) (by string) {
 	t.Helper()
 	resp, err := http.Post("http://"+addr.String(), "", nil)
@@ -37,8 +37,8 @@ func order(t *testing.T, addr net.Addr, number int) (by string) {
 	return m[2]
 }
 
-// Orders are numbered without a gap wherever they arrive, while the leader stops and another
-// replica takes over.
+// Orders get consecutive numbers at any replica, even when the leader stops and another replica
+// takes over.
 func TestOrders(t *testing.T) {
 	cell := chubbytest.NewCell(t, 3)
 	defer http.DefaultClient.CloseIdleConnections()
@@ -75,7 +75,7 @@ func TestOrders(t *testing.T) {
 	}
 }
 
-// The program itself, as a cell of one.
+// The example program serves an order as a single-node cell, and shuts down cleanly.
 func TestRun(t *testing.T) {
 	l, free := listen(t), listen(t)
 	peers := map[string]string{"a": free.Addr().String()}

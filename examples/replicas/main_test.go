@@ -12,8 +12,8 @@ import (
 	"github.com/chubbygo/chubby/fence"
 )
 
-// A process that is started again on its data leads again, with a larger fencing token. To have it
-// quick the cell has one member; examples/cluster has three, and kills one.
+// A process that restarts on its data directory leads again with a larger fencing token. The cell
+// has one member for speed; examples/cluster tests three.
 func TestRun(t *testing.T) {
 	peers := map[string]string{"a": freeaddr.New(t)}
 	dir := t.TempDir()

@@ -56,8 +56,8 @@ func oldLeader(source string, bounded bool) error {
 	})
 }
 
-// A leader gets SIGSTOP inside Do. With NewPostgres its successor works while it is still frozen,
-// and its own work is never committed. With New the successor waits for it.
+// With NewPostgres, a leader frozen inside Do does not block its successor, and its transaction
+// never commits. With New, the successor waits for the frozen leader.
 func TestFrozenLeader(t *testing.T) {
 	socket := postgres(t)
 	if socket == "" {

@@ -16,8 +16,8 @@ import (
 	"github.com/chubbygo/chubby/fence/sqlfence"
 )
 
-// A leader's connections close during a statement of an hour, as if it was killed. PostgreSQL cancels
-// the statement, so the successor works. That holds for Do and for Check.
+// PostgreSQL cancels the long statement of a killed leader, so the successor can proceed, with both
+// Do and Check.
 func TestKilledLeaderInLongStatement(t *testing.T) {
 	socket := postgres(t)
 	if socket == "" {

@@ -24,7 +24,7 @@ func holder(epoch, generation uint64) fence.Sequencer {
 
 var guard = sqlfence.New("local", "/payer")
 
-// write notes in a transaction who has been there.
+// write records the holder's fencing token in a transaction.
 func write(tx *sql.Tx, s fence.Sequencer) error {
 	_, err := tx.Exec(fmt.Sprintf("INSERT INTO work (epoch, generation) VALUES (%d, %d)", s.Epoch, s.Generation))
 	return err
@@ -57,9 +57,8 @@ func do(t *testing.T, db *sql.DB, level sql.IsolationLevel, s fence.Sequencer) e
 	}
 }
 
-// Of many that write at once, beginning with a table that has no row yet, none comes after its
-// successor. A holder that was paused, in its transaction or between two, comes back and changes
-// nothing that a newer one has seen.
+// On real databases, no lock holder commits after its successor, even with concurrent writers or a
+// holder that pauses in or between transactions.
 func TestFenced(t *testing.T) {
 	for name, d := range databases(t) {
 		for _, level := range d.levels {

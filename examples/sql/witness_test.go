@@ -10,7 +10,8 @@ import (
 	"github.com/chubbygo/chubby/contrib/witness/witnesstest"
 )
 
-// Package sqlwitness is tested here, where the drivers are.
+// The sqlwitness register passes the witnesstest suite on each real database. The test is in this
+// module because the drivers are.
 func TestWitness(t *testing.T) {
 	for name, d := range databases(t) {
 		t.Run(name, func(t *testing.T) {

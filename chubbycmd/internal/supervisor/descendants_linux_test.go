@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// What counts as the program's is told by stories: each step is what /proc shows, and whom a stop
-// would end.
+// The supervisor works out which processes belong to the program. Each step gives the contents of
+// /proc and the processes that a stop would signal.
 func TestFamily(t *testing.T) {
 	const guard, own = 1, 1
 	// A process is its parent, its number and its session.
@@ -101,8 +101,8 @@ func TestFamily(t *testing.T) {
 	}
 }
 
-// However a job under su is ended, nobody says that all is over before what the job has started has
-// ended, in its session of its own.
+// However a job under su is stopped, the supervisor reports completion only after the job's
+// children in their separate session have exited.
 func TestJobOfSuEndsWhole(t *testing.T) {
 	t.Parallel()
 	// The job tells the numbers of su and of itself. What it leaves works on for a while, whatever
@@ -145,7 +145,7 @@ func underSu(script string) string {
 	return fmt.Sprintf(`exec '%s' su sh -c '%s'`, os.Args[0], strings.ReplaceAll(script, `'`, `'\''`))
 }
 
-// Who does not end when told is killed in a session of its own, too.
+// The supervisor kills a job that ignores SIGTERM, even if su runs the job in a separate session.
 func TestStubbornJobOfSu(t *testing.T) {
 	t.Parallel()
 	holder, lines := begin(t, second/10, underSu(`trap '' TERM; `+child+` wait; sleep 1000`))
@@ -154,7 +154,8 @@ func TestStubbornJobOfSu(t *testing.T) {
 	wantEnd(t, lines)
 }
 
-// A daemon stays and nobody waits for it, whether the program ends by itself or is told to.
+// The supervisor neither stops nor waits for a daemon that the program started, whether the program
+// exits or is stopped.
 func TestDaemonStays(t *testing.T) {
 	t.Parallel()
 	for then, code := range map[string]int{`exit 5`: 5, `exec sleep 1000`: 128 + 15} {
@@ -184,7 +185,8 @@ func TestDaemonStays(t *testing.T) {
 	}
 }
 
-// A holder that waited while its file was replaced, or removed, can still begin.
+// A holder can start its program even if the holder's own binary was replaced or removed while it
+// waited.
 func TestOwnFileGone(t *testing.T) {
 	l, err := Start(Options{Guard: []string{"/no/such/file", "guard"}, Program: []string{"sh", "-c", "exit 6"}, Env: os.Environ()}, time.Hour)
 	if err != nil {
@@ -195,8 +197,8 @@ func TestOwnFileGone(t *testing.T) {
 	}
 }
 
-// The guard's arguments have nothing of the program's, so that `pkill -f` does not take it for
-// that.
+// The guard's command line omits the program's arguments, so that `pkill -f` for the program does
+// not match the guard.
 func TestGuardIsNotNamedLikeItsProgram(t *testing.T) {
 	t.Parallel()
 	_, lines := begin(t, second, `echo $PPID >&3; sleep 1000`)

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Whoever sends a signal to some or all of the processes, and in which order, the program gets it
-// once.
+// The program gets a signal exactly once, whichever of the processes receive it and in whatever
+// order.
 func TestRelay(t *testing.T) {
 	const ms = time.Millisecond
 	type event struct {

@@ -59,8 +59,8 @@ const (
 	anyVersion = "takes any version for a missing value"
 )
 
-// Alone, it tests a good register. TestFaults runs it with bad ones, which [Test] would notice
-// before the race.
+// The suite accepts a correct register. TestFaults also runs this test in a child process with
+// faulty registers; most skip [Test], which would catch them before the race.
 func TestStore(t *testing.T) {
 	s := &store{fault: os.Getenv(faultKey)}
 	if s.fault != "" && s.fault != anyVersion {
@@ -70,6 +70,7 @@ func TestStore(t *testing.T) {
 	Test(t, func() Register { return s })
 }
 
+// The suite fails for a register that loses updates, returns stale values or ignores versions.
 func TestFaults(t *testing.T) {
 	for fault, want := range map[string]string{"compares first": "it was lost", "answers from a replica": "an old value", anyVersion: "there is none"} {
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestStore$")

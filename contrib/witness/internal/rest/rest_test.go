@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// A connection that has broken silently is given up together with the request that found out.
+// The client uses HTTP/1.1, so that a request that times out on a dead connection also discards
+// that connection.
 func TestConnectionOfItsOwn(t *testing.T) {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) { io.WriteString(w, q.Proto) }))
 	s.EnableHTTP2 = true
