@@ -7,7 +7,7 @@ import (
 
 // Changing a directory's lists also changes keys that were created before access control was turned
 // on. Other keys keep their own lists unless -r is given.
-func TestListsBelowADirectory(t *testing.T) {
+func TestACLOfDirectoryAppliesToOlderKeys(t *testing.T) {
 	useCell(t)
 	runScript(t, []scriptLine{
 		{"set /old/first 1", 0, ""},
@@ -87,7 +87,7 @@ func TestEditListWithAnyLineEnd(t *testing.T) {
 }
 
 // chubby acl applies every name in repeated or comma-separated --add and --remove flags.
-func TestEveryNameCounts(t *testing.T) {
+func TestACLAppliesEveryAddAndRemove(t *testing.T) {
 	useCell(t)
 	runScript(t, []scriptLine{
 		{"acl --turn-on", 0, ""},

@@ -13,7 +13,7 @@ import (
 )
 
 // Every command has a help text and examples, and its examples parse.
-func TestCommands(t *testing.T) {
+func TestEveryCommandHasHelpAndValidExamples(t *testing.T) {
 	seen := make(map[string]bool)
 	for _, k := range allCommands() {
 		if seen[k.name] {
@@ -75,7 +75,7 @@ func words(t *testing.T, line string) (list []string) {
 
 // If releasing a lock hangs, the command says so and a second signal cancels the release. The
 // signal that stopped the program does not cancel it.
-func TestGivingBackCanBeEnded(t *testing.T) {
+func TestSecondSignalCancelsSlowRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		signals := make(chan os.Signal, 8)
 		signals <- syscall.SIGTERM

@@ -162,7 +162,7 @@ func commandsIn(text string) (list []string) {
 
 // The commands that chubby suggests replace a member that was lost with its disk. chubby does not
 // suggest replacing a member that may only need a restart.
-func TestCureOfALostMember(t *testing.T) {
+func TestSuggestedCommandsReplaceLostMember(t *testing.T) {
 	w := newWard(t, "web-0", "web-1", "web-2")
 	w.start("web-0", "web-1", "web-2")
 	w.sees("3 of 3 voters answer, one may fail")
@@ -181,7 +181,7 @@ func TestCureOfALostMember(t *testing.T) {
 }
 
 // Restarting two stopped members of three, as chubby suggests, restores quorum without data loss.
-func TestCureOfASilentMajority(t *testing.T) {
+func TestSuggestedRestartRestoresQuorum(t *testing.T) {
 	w := newWard(t, "web-0", "web-1", "web-2")
 	w.start("web-0", "web-1", "web-2")
 	w.sees("3 of 3 voters answer, one may fail")
@@ -198,7 +198,7 @@ func TestCureOfASilentMajority(t *testing.T) {
 
 // After two of three members are lost with their disks, the commands that doctor and recover
 // suggest rebuild a three-member cell from the survivor.
-func TestCureOfALostMajority(t *testing.T) {
+func TestSuggestedCommandsRecoverFromQuorumLoss(t *testing.T) {
 	w := newWard(t, "web-0", "web-1", "web-2")
 	w.start("web-0", "web-1", "web-2")
 	w.sees("3 of 3 voters answer, one may fail")

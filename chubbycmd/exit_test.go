@@ -12,7 +12,7 @@ import (
 
 // When a wrong or missing setting prevents a connection, the error names the setting, and following
 // its advice fixes the connection.
-func TestCuresOfWrongSettings(t *testing.T) {
+func TestConnectionErrorNamesWrongSetting(t *testing.T) {
 	dir := bare(t)
 	secret, other := credential.NewSecret(), credential.NewSecret()
 	file, otherFile := write(t, filepath.Join(dir, "secret"), secret), write(t, filepath.Join(dir, "other"), other)

@@ -24,7 +24,7 @@ func cell(t *testing.T) string {
 }
 
 // The commands that read and write keys give the expected output and exit codes.
-func TestFiles(t *testing.T) {
+func TestFileCommandsGiveExpectedOutputAndCode(t *testing.T) {
 	useCell(t)
 	const anything = "*"
 	for _, c := range []struct {
@@ -111,7 +111,7 @@ func TestSetWithTTLWhileHeld(t *testing.T) {
 
 // clean escapes control characters, so that a user-chosen name cannot move the cursor or break a
 // line.
-func TestClean(t *testing.T) {
+func TestCleanEscapesControlCharacters(t *testing.T) {
 	for in, want := range map[string]string{
 		"/a b/ö": "/a b/ö", "a\x1b[2Jb\nc": `a\x1b[2Jb\nc`, "\xff": `\xff`, "\u202e": `\u202e`,
 	} {
@@ -128,7 +128,7 @@ func (fullDisk) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
 // A command that cannot write its output exits as uncertain, so that a script takes the result for
 // neither "no" nor "done".
-func TestAnswerCannotBeWritten(t *testing.T) {
+func TestUnwritableOutputExitsAsUncertain(t *testing.T) {
 	useCell(t)
 	for _, args := range []string{
 		"set /a x --if-absent --json", "get /a", "get /a --json", "ls", "ls -l", "stat /a", "locks", "members", "status", "doctor",

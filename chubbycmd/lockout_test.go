@@ -3,7 +3,7 @@ package chubbycmd
 import "testing"
 
 // No command can leave a cell in which nobody may change the access control lists.
-func TestAdministratorStays(t *testing.T) {
+func TestACLCannotLockOutAllAdministrators(t *testing.T) {
 	useCell(t)
 	runScript(t, []scriptLine{
 		{"acl --turn-on", 0, ""},

@@ -20,13 +20,13 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-var rounds = flag.Int("rounds", 1, "how often TestNoOverlap does each of five things to a holder")
+var rounds = flag.Int("rounds", 1, "how often TestLockedProgramsNeverOverlap does each of five things to a holder")
 
 // Under chubby lock, a holder's program writes its last line before the next holder's program
 // writes its first, whatever fault hits the holder.
 //
-//	go test -run TestNoOverlap ./chubbycmd -rounds 40 -timeout 30m
-func TestNoOverlap(t *testing.T) {
+//	go test -run TestLockedProgramsNeverOverlap ./chubbycmd -rounds 40 -timeout 30m
+func TestLockedProgramsNeverOverlap(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts many processes")
 	}

@@ -6,7 +6,7 @@ import (
 )
 
 // A status page is cut to the terminal's size, so that its verdict never scrolls out of view.
-func TestFitScreen(t *testing.T) {
+func TestPageIsCutToFitTerminal(t *testing.T) {
 	const report = "HEALTHY  all is well\nnext  a command that is longer than a row\n"
 	const more = "\n/a/long/path/of/a/lock  holder\n/b  holder\n/c  holder\n"
 	for _, c := range []struct {

@@ -23,7 +23,7 @@ import (
 
 // chubby serve exits after a fault that a restart can fix. After other faults it keeps serving its
 // HTTP pages, which explain the fault.
-func TestServeEndsWhereAStartHelps(t *testing.T) {
+func TestServeExitsOnlyIfRestartHelps(t *testing.T) {
 	for _, tt := range []struct {
 		fault error
 		pages string
@@ -67,7 +67,7 @@ func TestServeEndsWhereAStartHelps(t *testing.T) {
 
 // The node logs a repeating HTTP server error, such as a lack of file descriptors, once and in its
 // own log format.
-func TestComplaintsAreFew(t *testing.T) {
+func TestRepeatedHTTPServerErrorIsLoggedOnce(t *testing.T) {
 	var said bytes.Buffer
 	log := newHTTPErrorLog(slog.New(slog.NewTextHandler(&said, nil)))
 	for range 100 {
@@ -80,7 +80,7 @@ func TestComplaintsAreFew(t *testing.T) {
 
 // When a node cannot run, chubby serve suggests a fix on that machine, because the rest of the cell
 // may be healthy.
-func TestServeNamesCures(t *testing.T) {
+func TestServeErrorSuggestsLocalFix(t *testing.T) {
 	for _, tt := range []struct {
 		err        error
 		args, want string
@@ -106,7 +106,7 @@ func TestServeNamesCures(t *testing.T) {
 
 // The exit code of chubby serve lets the systemd unit restart a member after a temporary fault, but
 // not after a permanent fault.
-func TestServeTellsWhetherAStartHelps(t *testing.T) {
+func TestServeExitCodeTellsIfRestartHelps(t *testing.T) {
 	unit, err := os.ReadFile("../examples/systemd/chubby.service")
 	if err != nil {
 		t.Fatal(err)
@@ -139,7 +139,7 @@ func TestServeTellsWhetherAStartHelps(t *testing.T) {
 
 // chubby serve refuses a directory with unrelated files, unless the directory already has the
 // node's data.
-func TestServeAmongOthersFiles(t *testing.T) {
+func TestServeRefusesDirectoryWithForeignFiles(t *testing.T) {
 	dir := t.TempDir()
 	secret := write(t, filepath.Join(dir, "secret"), credential.NewSecret())
 	write(t, filepath.Join(dir, ".profile"), "")
@@ -162,7 +162,7 @@ func TestServeAmongOthersFiles(t *testing.T) {
 
 // chubby serve --expect fails with a usage error unless it has a join address, a listen address,
 // and TLS or a secret.
-func TestServeExpects(t *testing.T) {
+func TestServeExpectRequiresJoinListenAndSecret(t *testing.T) {
 	for _, tt := range []struct{ args, want string }{
 		{"serve --expect 3", "Join is empty"},
 		{"serve --expect 0 --join orders:8900", "use a whole number of at least 1"},

@@ -15,7 +15,7 @@ import (
 
 // A program under chubby gets a stop signal exactly once, however it is stopped, because many
 // programs treat a second signal as "exit immediately".
-func TestProgramIsToldOnce(t *testing.T) {
+func TestProgramGetsStopSignalOnce(t *testing.T) {
 	addr := cell(t)
 	if code, _, errs := typed(t, "", "set", "/watch", "x", "--addrs", addr, "--timeout", "1m"); code != exitDone {
 		t.Fatal(errs)

@@ -17,7 +17,7 @@ import (
 
 // chubby backup replaces only regular files: it writes into a pipe, and leaves a symbolic link in
 // place.
-func TestBackupLeavesWhatIsNoFile(t *testing.T) {
+func TestBackupKeepsPipesAndSymlinks(t *testing.T) {
 	useCell(t)
 	t.Chdir(t.TempDir())
 	if err := syscall.Mkfifo("pipe", 0o600); err != nil {
@@ -75,7 +75,7 @@ func TestBackupLeavesWhatIsNoFile(t *testing.T) {
 
 // chubby set rejects a closed stdin and chubby backup rejects a closed stdout, but an empty stdin
 // is a valid value.
-func TestClosedStreams(t *testing.T) {
+func TestClosedStdinOrStdoutIsUsageError(t *testing.T) {
 	useCell(t)
 	for _, c := range []struct {
 		line string

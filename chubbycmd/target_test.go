@@ -74,7 +74,7 @@ func wantSetting(t *testing.T, shown map[string][2]string, name, value, source s
 
 // For each setting, a flag overrides the environment, and the environment overrides the
 // configuration file.
-func TestWhichCell(t *testing.T) {
+func TestFlagOverridesEnvironmentOverridesFile(t *testing.T) {
 	home := bare(t)
 	shown := settingsShown(t)
 	wantSetting(t, shown, "addrs", "localhost:8900", "default")
@@ -110,7 +110,7 @@ func TestWhichCell(t *testing.T) {
 
 // A command rejects invalid usage before it does anything, with a one-line error that says how to
 // fix it.
-func TestRefusals(t *testing.T) {
+func TestInvalidUsageGivesOneLineError(t *testing.T) {
 	home := bare(t)
 	short := write(t, filepath.Join(home, "short"), "secret")
 	wrong := write(t, filepath.Join(home, "wrong.json"), `{"adress": "x"}`)
@@ -159,7 +159,7 @@ func TestRefusals(t *testing.T) {
 
 // A command rejects a misspelled CHUBBY_ variable, because it might otherwise contact the wrong
 // cell.
-func TestStrangeVariables(t *testing.T) {
+func TestMisspelledVariableIsRejected(t *testing.T) {
 	for name, says := range map[string]string{
 		"CHUBBY_ADDRESS": "is it CHUBBY_ADDRS?", "CHUBBY_SECRET": "CHUBBY_SECRET_FILE",
 	} {
@@ -179,7 +179,7 @@ func TestStrangeVariables(t *testing.T) {
 }
 
 // A command warns about a secret file only if every user of the machine can read it.
-func TestSecretsOfAll(t *testing.T) {
+func TestWorldReadableSecretCausesWarning(t *testing.T) {
 	if os.PathSeparator != '/' {
 		t.Skip("needs permissions of files")
 	}

@@ -51,7 +51,7 @@ func serveOptionsOf(flags map[string]string, args ...string) (chubby.Options, er
 
 // An environment variable overrides ChubbyGo's configuration file, even if the variable is set to
 // the default value.
-func TestVariablesCountBeforeTheServerFile(t *testing.T) {
+func TestVariablesOverrideServerFile(t *testing.T) {
 	file := write(t, filepath.Join(bare(t), "server_config.json"), `{"myport": ":8901", "raftstatefilename": "state.hdb",
 		"persistencestrategy": "no", "chubbygomapstrategy": "syncmap", "maxreries": 3}`)
 	o, err := serveOptionsOf(nil, file)
@@ -69,7 +69,7 @@ func TestVariablesCountBeforeTheServerFile(t *testing.T) {
 
 // chubby serve and chubby restore create no cell whose name or directory has unexpanded shell
 // syntax.
-func TestNoCellUnderAMistypedName(t *testing.T) {
+func TestServeAndRestoreRejectShellSyntax(t *testing.T) {
 	t.Chdir(bare(t))
 	t.Setenv("CHUBBY_LOG_LEVEL", "error")
 	if _, err := serveOptionsOf(map[string]string{"cell": "orders # ours"}); err == nil || !strings.Contains(err.Error(), "comment") {

@@ -17,7 +17,7 @@ import (
 
 // Stopping chubby watch also stops its program and that program's children, and gives them time to
 // clean up.
-func TestWatchEndsProgram(t *testing.T) {
+func TestStoppingWatchStopsItsProgram(t *testing.T) {
 	useCell(t)
 	if code, _, errs := typed(t, "", "set", "/a", "b"); code != 0 {
 		t.Fatal(errs)
@@ -52,7 +52,7 @@ func TestWatchEndsProgram(t *testing.T) {
 }
 
 // After losing events, chubby watch reports the deleted keys and does not repeat earlier output.
-func TestWatchTellsWhatWent(t *testing.T) {
+func TestLaggedWatchReportsDeletions(t *testing.T) {
 	bare(t)
 	addr := cell(t)
 	node, err := chubby.Dial(t.Context(), chubby.DialOptions{Addrs: []string{addr}})

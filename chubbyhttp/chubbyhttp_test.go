@@ -28,7 +28,7 @@ func get(h http.Handler, path, accept string) *httptest.ResponseRecorder {
 }
 
 // Handler serves each of its paths with the right content type, however the prefix is spelled.
-func TestPaths(t *testing.T) {
+func TestHandlerServesEveryPathUnderPrefix(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1)
 		if err := cell.Node(0).WaitReady(t.Context()); err != nil {
@@ -69,7 +69,7 @@ func TestPaths(t *testing.T) {
 }
 
 // The liveness probe fails only for faults that a restart can fix.
-func TestLivez(t *testing.T) {
+func TestLivezFailsOnlyIfRestartHelps(t *testing.T) {
 	for _, tt := range []struct {
 		fault error
 		code  int
@@ -91,7 +91,7 @@ func TestLivez(t *testing.T) {
 
 // A node that has lost quorum passes /running but fails /readyz until quorum returns. A closed node
 // fails /running too.
-func TestLostMajority(t *testing.T) {
+func TestNodeWithoutQuorumRunsButIsNotReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
 		for _, n := range cell.Nodes() {
@@ -131,7 +131,7 @@ func TestLostMajority(t *testing.T) {
 
 // A member that stopped for a reason that a restart cannot fix passes /livez but fails /running, so
 // Kubernetes keeps its process and marks the pod as not ready.
-func TestStoppedMember(t *testing.T) {
+func TestStoppedMemberIsLiveButNotRunning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
 		if err := cell.Leader().RemoveMember(t.Context(), "n2"); err != nil {
@@ -150,7 +150,7 @@ func TestStoppedMember(t *testing.T) {
 
 // status.json lists the members and settings, and only the Raft leader reports the figures that
 // followers cannot know.
-func TestStatusJSON(t *testing.T) {
+func TestStatusJSONReportsLeaderAndMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
 		leader := cell.Leader()

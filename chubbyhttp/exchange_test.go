@@ -16,7 +16,7 @@ import (
 )
 
 // Lead returns when the leadership ends, even if a client has stalled in an upload or a download.
-func TestStalledClientDoesNotKeepLead(t *testing.T) {
+func TestStalledClientDoesNotBlockLead(t *testing.T) {
 	node := openNode(t)
 	var cases sync.WaitGroup // most of the time they wait
 	defer cases.Wait()
@@ -70,7 +70,7 @@ func TestStalledClientDoesNotKeepLead(t *testing.T) {
 }
 
 // Lead returns even if an HTTP/2 client grants a large flow-control window and then stops reading.
-func TestFrozenHTTP2ClientDoesNotKeepLead(t *testing.T) {
+func TestFrozenHTTP2ClientDoesNotBlockLead(t *testing.T) {
 	runs, began := newSignal()
 	leader := site{tls: true, next: func(w http.ResponseWriter, _ *http.Request) {
 		began()
@@ -252,7 +252,7 @@ func (s *service) send(i int, text string) net.Conn {
 
 // A follower aborts the requests that it forwarded to an unreachable leader once the cell has
 // replaced that leader.
-func TestFollowerLeavesASilentLeader(t *testing.T) {
+func TestFollowerAbortsRequestsToUnreachableLeader(t *testing.T) {
 	next := func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/socket":
@@ -290,7 +290,7 @@ func TestFollowerLeavesASilentLeader(t *testing.T) {
 
 // No request waits longer than Wait, even while a handler that ignores its context delays the
 // leader change.
-func TestWaitHoldsDuringDrain(t *testing.T) {
+func TestWaitLimitAppliesDuringDrain(t *testing.T) {
 	var finish chan struct{}
 	inService(t, func(http.ResponseWriter, *http.Request) { <-finish }, func(t *testing.T, s *service) {
 		finish = make(chan struct{})

@@ -17,13 +17,13 @@ import (
 )
 
 var (
-	sameSeed     = flag.Uint64("same.seed", 1, "seed of TestAnyRequestIsTheSame")
-	sameRequests = flag.Int("same.requests", 60, "requests for each pair of protocols in TestAnyRequestIsTheSame")
+	sameSeed     = flag.Uint64("same.seed", 1, "seed of TestRandomRequestsSurviveForwarding")
+	sameRequests = flag.Int("same.requests", 60, "requests for each pair of protocols in TestRandomRequestsSurviveForwarding")
 )
 
 // A random request gives the handler the same input and the client the same response, whether it is
 // sent to the leader or to a follower. The doc comment of ToLeader lists the allowed differences.
-func TestAnyRequestIsTheSame(t *testing.T) {
+func TestRandomRequestsSurviveForwarding(t *testing.T) {
 	node := openNode(t)
 	for i, tt := range []struct {
 		name         string

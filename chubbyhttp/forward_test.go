@@ -25,7 +25,7 @@ import (
 
 // A forwarded GET whose handler panics runs once, even if net/http could retry it on idle
 // connections.
-func TestPanicRunsOnce(t *testing.T) {
+func TestPanickingRequestRunsOnce(t *testing.T) {
 	node := openNode(t)
 	for _, tls := range []bool{false, true} {
 		t.Run(fmt.Sprint("tls=", tls), func(t *testing.T) {
@@ -48,7 +48,7 @@ func TestPanicRunsOnce(t *testing.T) {
 }
 
 // No replica starts a request whose client gave up while there was no leader.
-func TestRequestOfAClientThatLeft(t *testing.T) {
+func TestCancelledRequestNeverStarts(t *testing.T) {
 	next := func(_ http.ResponseWriter, r *http.Request) { t.Errorf("%s was begun", r.Method) }
 	inService(t, next, func(t *testing.T, s *service) {
 		for i := range 2 {
@@ -70,7 +70,7 @@ func TestRequestOfAClientThatLeft(t *testing.T) {
 }
 
 // A follower responds with 413 to an oversized body and with 400 to a malformed request.
-func TestErrorsOfTheClient(t *testing.T) {
+func TestMalformedRequestGetsClientError(t *testing.T) {
 	node := openNode(t)
 	s := site{next: echoBody}
 	leader := s.start(t, node.Client, orders)
@@ -89,7 +89,7 @@ func TestErrorsOfTheClient(t *testing.T) {
 
 // A follower streams the response while the request body is still arriving. The client sends each
 // row only after the response to the previous row.
-func TestAnswerWhileTheBodyComes(t *testing.T) {
+func TestForwardingIsFullDuplex(t *testing.T) {
 	node := openNode(t)
 	for _, tls := range []bool{false, true} {
 		t.Run(fmt.Sprint("tls=", tls), func(t *testing.T) {
@@ -122,7 +122,7 @@ func TestAnswerWhileTheBodyComes(t *testing.T) {
 
 // The leader's handler sees the TLS certificate of a direct caller, but not the certificate of a
 // forwarding follower.
-func TestNextDoesNotSeeTheCertificateOfAReplica(t *testing.T) {
+func TestHandlerDoesNotSeeFollowerCertificate(t *testing.T) {
 	leader, follower := site{tls: true, next: func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, len(r.TLS.PeerCertificates))
 	}}.startPair(t, openNode(t).Client)
@@ -163,7 +163,7 @@ func TestPlainTransportReachesHTTPS(t *testing.T) {
 
 // A follower that forwards through an HTTP proxy asks the proxy for the leader's address, not for
 // the request's Host.
-func TestProxyIsAskedForTheLeader(t *testing.T) {
+func TestForwardingThroughProxyTargetsLeader(t *testing.T) {
 	node := openNode(t)
 	for _, custom := range []bool{false, true} {
 		t.Run(fmt.Sprint("RoundTripper=", custom), func(t *testing.T) {
@@ -213,7 +213,7 @@ func TestRoundTripperKeepsTheBody(t *testing.T) {
 
 // The leader of another election that has taken over a crashed leader's address refuses requests
 // meant for the crashed leader.
-func TestOtherElectionRefuses(t *testing.T) {
+func TestLeaderOfOtherElectionRefusesRequest(t *testing.T) {
 	for _, otherCell := range []bool{false, true} {
 		inService(t, func(http.ResponseWriter, *http.Request) { t.Error("next ran") }, func(t *testing.T, s *service) {
 			crashed, err := s.cell.Node(1).Campaign(t.Context(), orders, []byte(s.addr(1)))
@@ -245,7 +245,7 @@ func TestOtherElectionRefuses(t *testing.T) {
 
 // Forwarding works if the leader serves the handler without the follower's path prefix, and fails
 // with 503 if the leader uses a different prefix.
-func TestHandlerIsMountedDifferently(t *testing.T) {
+func TestForwardingToLeaderWithOtherPrefix(t *testing.T) {
 	node := openNode(t)
 	for prefix, want := range map[string]string{"": "200 /7 x", "/shop": "503"} {
 		t.Run("prefix="+prefix, func(t *testing.T) {
@@ -275,7 +275,7 @@ func (w gzipWriter) WriteHeader(code int) {
 }
 
 // A forwarded response is compressed only once when both replicas use gzip middleware.
-func TestAnswerIsCompressedOnce(t *testing.T) {
+func TestForwardedResponseIsCompressedOnce(t *testing.T) {
 	compress := func(h http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.Header.Get("Accept-Encoding") == "gzip" {
@@ -292,7 +292,7 @@ func TestAnswerIsCompressedOnce(t *testing.T) {
 }
 
 // A follower dials the host of the leader's node if the leader has published a wildcard address.
-func TestWildcardAddress(t *testing.T) {
+func TestWildcardAddressUsesHostOfLeaderNode(t *testing.T) {
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -331,7 +331,7 @@ func (listening) Dial(ctx context.Context, addr string) (net.Conn, error) {
 
 // A leader on a remote client logs the problem at once if it publishes a wildcard address, because
 // the cell does not know a remote client's host.
-func TestWildcardOfADialledLeader(t *testing.T) {
+func TestRemoteLeaderWithWildcardAddressIsWarned(t *testing.T) {
 	inService(t, echoBody, func(t *testing.T, s *service) {
 		client := s.cell.Dial()
 		h := ToLeader(client, orders, nil)

@@ -8,7 +8,7 @@ import (
 )
 
 // The metrics output escapes special characters in text that users supply.
-func TestMetricsText(t *testing.T) {
+func TestMetricsEscapeUserText(t *testing.T) {
 	cell := chubby.Label{Name: "cell", Value: "a\"b\\c\nd\xff}"}
 	got := string(appendMetrics(nil, []chubby.Metric{
 		{Name: "x_total", Help: "a\\b\n\"c\"", Kind: chubby.Counter, Labels: []chubby.Label{cell}, Value: 1 << 52},

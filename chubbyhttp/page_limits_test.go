@@ -15,7 +15,7 @@ import (
 
 // When a healthy cell refuses calls because it has reached a limit, the status page and a metric
 // name the limit and the readiness probe fails. All three recover once there is room again.
-func TestPagesTellWhatIsRefused(t *testing.T) {
+func TestPagesReportReachedLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1, func(o *chubby.Options) {
 			o.Limits = chubby.Limits{TotalBytes: 1000, Entries: 5, Sessions: 4, Waiters: 1}

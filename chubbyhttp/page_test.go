@@ -16,7 +16,7 @@ const browser = "text/html,application/xhtml+xml,*/*;q=0.8"
 
 // Any node's status page shows what each member reports. If members do not respond within a second,
 // the page shows what the node itself knows.
-func TestPage(t *testing.T) {
+func TestStatusPageShowsAllMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
 		leader := cell.Leader()
@@ -58,7 +58,7 @@ func TestPage(t *testing.T) {
 
 // All requests for the status page within one second share one probe of the members, so reloading
 // the page adds no load to the cell.
-func TestPageAsksOnce(t *testing.T) {
+func TestStatusPageRequestsShareOneProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
 		cell.Leader()
@@ -92,7 +92,7 @@ func TestPageAsksOnce(t *testing.T) {
 }
 
 // The status page escapes user-chosen names, in both HTML and plain text.
-func TestPageShowsText(t *testing.T) {
+func TestStatusPageEscapesNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const id = `<script>"&n0`
 		n, err := chubby.Open(chubby.Options{ID: id, Cell: "<b>cell"})

@@ -94,7 +94,7 @@ func (p *replica) resign() {
 
 // During a rolling restart that always hits the leader, no request fails, each order runs once, and
 // no leader writes after its successor.
-func TestRollingRestart(t *testing.T) {
+func TestRollingRestartLosesNoRequest(t *testing.T) {
 	cell := chubbytest.NewCell(t, 3)
 	cell.Leader()
 	next := &resource{made: make(map[string]int)}

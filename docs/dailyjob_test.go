@@ -11,7 +11,7 @@ import (
 
 // The daily job in command.md runs until it has succeeded once. The job prints nothing unless it
 // fails, because cron mails all output.
-func TestDailyJob(t *testing.T) {
+func TestDailyJobRunsUntilFirstSuccess(t *testing.T) {
 	if _, err := exec.LookPath("sh"); err != nil || runtime.GOOS == "windows" || testing.Short() {
 		t.Skip("takes a shell, and some seconds")
 	}

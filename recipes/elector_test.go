@@ -25,7 +25,7 @@ func leads(electors []*recipes.Elector) (list []int) {
 
 // Exactly one of three Electors leads. The next Elector takes over at once after Close, and after
 // one lease if the leader crashes.
-func TestElector(t *testing.T) {
+func TestElectorFailsOverOnCloseAndCrash(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
 		var electors []*recipes.Elector
@@ -69,7 +69,7 @@ func TestElector(t *testing.T) {
 }
 
 // An Elector reports a campaign that the cell refuses, and retries with backoff until it succeeds.
-func TestElectorRefused(t *testing.T) {
+func TestElectorRetriesRefusedCampaign(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Leader().Client
 		_, err := c.Set(within(t, time.Minute), "/jobs", nil)

@@ -13,7 +13,7 @@ import (
 )
 
 // Three schedulers with skewed clocks run a job once per interval, even if one scheduler dies.
-func TestLocker(t *testing.T) {
+func TestLockerRunsJobOncePerInterval(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -73,7 +73,7 @@ func TestLocker(t *testing.T) {
 
 // A Locker rejects invalid arguments, and a recorded run time in the far future does not block a
 // job.
-func TestLockerArguments(t *testing.T) {
+func TestLockerRejectsInvalidArguments(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Leader().Client
 		type more interface {
@@ -104,7 +104,7 @@ func TestLockerArguments(t *testing.T) {
 
 // A Locker skips a job that is due while the cell has no quorum, and does not start that run late
 // when quorum returns.
-func TestLockerInOutage(t *testing.T) {
+func TestLockerSkipsJobWithoutQuorum(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -130,7 +130,7 @@ func TestLockerInOutage(t *testing.T) {
 }
 
 // Locker.Run records only successful runs, so a job that fails or loses its lock can run again.
-func TestLockerRun(t *testing.T) {
+func TestLockerRunCountsOnlySuccess(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
 		var all [2]*recipes.Locker[*chubby.Lock]
@@ -172,7 +172,7 @@ func TestLockerRun(t *testing.T) {
 }
 
 // Locker.Run does not record a job that panics, so the job can run again.
-func TestLockerRunPanics(t *testing.T) {
+func TestLockerRunDoesNotCountPanic(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		jobs, err := recipes.NewLocker[*chubby.Lock](cell.Leader().Client, "/jobs", time.Hour)
 		must(t, err)

@@ -109,7 +109,7 @@ func even(t *testing.T, counts map[string]int, instances, parts int) {
 
 // No part has two workers while 100 instances that share 1,000 parts restart, crash or are
 // partitioned. Every part has a worker again one lease after the last fault.
-func TestShards(t *testing.T) {
+func TestShardsKeepOneOwnerThroughFaults(t *testing.T) {
 	const instances, parts = 100, 1000
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
@@ -195,7 +195,7 @@ func TestShards(t *testing.T) {
 
 // If the work function fails, Shards.Run hands all parts to other instances and returns the error.
 // A function that finishes early is not called again.
-func TestShardsFunction(t *testing.T) {
+func TestShardsRunHandsOverPartsOnError(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
 		floor := newFloor(t)
@@ -247,7 +247,7 @@ func TestShardsFunction(t *testing.T) {
 }
 
 // An instance rejoins even if the cell's disks were full when it opened its new session.
-func TestShardsFullDisk(t *testing.T) {
+func TestShardsInstanceRejoinsAfterFullDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
 		floor, s := newFloor(t), mustShards(t, cell.Node(0).Client, 3)
@@ -276,7 +276,7 @@ func TestShardsFullDisk(t *testing.T) {
 }
 
 // NewShards and Run reject invalid paths, parts, instances and functions.
-func TestShardsArguments(t *testing.T) {
+func TestShardsRejectInvalidArguments(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Leader().Client
 		for _, parts := range [][]string{nil, {""}, {"a/b"}, {"a", "b", "a"}, recipes.Numbered(100_000)} {

@@ -12,7 +12,7 @@ import (
 )
 
 // Update calls the callback of every other Watcher once, but not the caller's own callback.
-func TestWatcher(t *testing.T) {
+func TestWatcherUpdateNotifiesOtherWatchers(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
 		var watchers []*recipes.Watcher
@@ -53,7 +53,7 @@ func TestWatcher(t *testing.T) {
 
 // Update returns quickly during an outage, because its caller is blocked meanwhile, and the other
 // Watchers are notified after the outage.
-func TestWatcherInOutage(t *testing.T) {
+func TestWatcherUpdateIsDeliveredAfterOutage(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -93,7 +93,7 @@ func TestWatcherInOutage(t *testing.T) {
 }
 
 // Update returns an error that a retry cannot fix, such as ErrIsDir.
-func TestWatcherRefused(t *testing.T) {
+func TestWatcherUpdateReturnsPermanentError(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Leader().Client
 		_, err := c.Create(within(t, time.Minute), "/policy", nil, chubby.CreateOptions{Dir: true})
@@ -106,7 +106,7 @@ func TestWatcherRefused(t *testing.T) {
 }
 
 // NewWatcher returns before the cell has quorum, and the Watcher reports changes once quorum forms.
-func TestWatcherBeforeCell(t *testing.T) {
+func TestNewWatcherDoesNotWaitForQuorum(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
 		for i := range 3 {

@@ -26,7 +26,7 @@ import (
 
 // Caddy keeps the same node across configuration reloads, and closes the node with the last
 // configuration.
-func TestReload(t *testing.T) {
+func TestReloadKeepsNodeOpen(t *testing.T) {
 	t.Setenv("XDG_DATA_HOME", t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	dir := filepath.Join(t.TempDir(), "cell")
@@ -104,7 +104,7 @@ func (p page) Close() error {
 
 // After a reload the node uses the new configuration's log, and after a rejected reload it keeps
 // the old log.
-func TestReloadLog(t *testing.T) {
+func TestReloadRedirectsNodeLog(t *testing.T) {
 	t.Setenv("XDG_DATA_HOME", t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	dir := t.TempDir()
@@ -153,7 +153,7 @@ func TestReloadLog(t *testing.T) {
 
 // Caddy as a remote client starts while the cell is unreachable, and loads its certificates once
 // the cell responds.
-func TestCellComesLater(t *testing.T) {
+func TestCaddyStartsBeforeCellIsReachable(t *testing.T) {
 	t.Setenv("XDG_DATA_HOME", t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	defer func(d time.Duration) { dialTimeout = d }(dialTimeout)
@@ -193,7 +193,7 @@ func TestCellComesLater(t *testing.T) {
 
 // Caddy reopens a node that a disk fault has stopped, and stores certificates again once the disk
 // works.
-func TestNodeIsOpenedAgain(t *testing.T) {
+func TestNodeReopensAfterDiskFault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var broken atomic.Bool
 		o := chubby.Options{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler), Hooks: &hook.Hooks{Storage: func(string) error {
@@ -234,7 +234,7 @@ func TestNodeIsOpenedAgain(t *testing.T) {
 }
 
 // The Caddyfile parser reads the storage options, and explains invalid options.
-func TestCaddyfile(t *testing.T) {
+func TestCaddyfileOptionsAreParsed(t *testing.T) {
 	read := func(text string) (Storage, error) {
 		var s Storage
 		err := s.UnmarshalCaddyfile(caddyfile.NewTestDispenser(text))

@@ -95,7 +95,7 @@ func (r *replica) resign() {
 }
 
 // During repeated switchovers under load, no gRPC call fails and each order runs once.
-func TestLeaderSwitchover(t *testing.T) {
+func TestSwitchoverLosesNoCall(t *testing.T) {
 	cell := chubbytest.NewCell(t, 3)
 	cell.Leader()
 	next := &resource{made: make(map[string]int)}
@@ -144,7 +144,7 @@ func TestLeaderSwitchover(t *testing.T) {
 
 // During a rolling restart that always hits the leader, no gRPC call fails, each order runs once,
 // and no leader writes after its successor.
-func TestLeaderRollingRestart(t *testing.T) {
+func TestRollingRestartLosesNoCall(t *testing.T) {
 	cell := chubbytest.NewCell(t, 3)
 	cell.Leader()
 	next := &resource{made: make(map[string]int)}
@@ -222,7 +222,7 @@ func TestLeaderRollingRestart(t *testing.T) {
 }
 
 // A server refuses calls if it is not the leader, or if the client already knows a newer leader.
-func TestLeaderRefuses(t *testing.T) {
+func TestNonLeaderRefusesCalls(t *testing.T) {
 	cell := chubbytest.NewCell(t, 1)
 	next := &resource{made: make(map[string]int)}
 	r := start(t, cell, 0, next, 10*time.Millisecond)

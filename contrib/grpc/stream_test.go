@@ -136,7 +136,7 @@ func say(s grpc.ClientStream, text string) error {
 }
 
 // An idle stream and a stream that the client does not read do not block repeated leader changes.
-func TestOpenStreamsInRollingRestarts(t *testing.T) {
+func TestOpenStreamsDoNotBlockLeaderChange(t *testing.T) {
 	inChat(t, func(t *testing.T, c *chat) {
 		resign := c.elect(0, orders)
 		conn := c.dial("chubby-leader://" + orders)
@@ -202,7 +202,7 @@ func TestPanicReachesEarlierInterceptors(t *testing.T) {
 
 // The leader of another election that has taken over a crashed leader's address refuses calls meant
 // for the crashed leader.
-func TestOtherElectionRefuses(t *testing.T) {
+func TestLeaderOfOtherElectionRefusesCall(t *testing.T) {
 	inChat(t, func(t *testing.T, c *chat) {
 		if _, err := c.cell.Node(1).Campaign(t.Context(), orders, []byte(c.addr(0))); err != nil {
 			t.Fatal(err)
@@ -219,7 +219,7 @@ func TestOtherElectionRefuses(t *testing.T) {
 
 // A call fails with an error that names the fix if a leader on a remote client publishes a wildcard
 // address. The cell does not know a remote client's host.
-func TestWildcardIsExplained(t *testing.T) {
+func TestWildcardAddressErrorNamesTheFix(t *testing.T) {
 	inChat(t, func(t *testing.T, c *chat) {
 		if _, err := c.cell.Dial().Campaign(t.Context(), orders, []byte("[::]:80")); err != nil {
 			t.Fatal(err)

@@ -21,8 +21,8 @@ var rounds = flag.Int("rounds", 0, "how many more things happen to the StatefulS
 //
 // The long version is
 //
-//	go test ./examples/kubernetes -run TestStatefulSet -rounds 50 -timeout 1h
-func TestStatefulSet(t *testing.T) {
+//	go test ./examples/kubernetes -run TestStatefulSetKeepsDataThroughFaults -rounds 50 -timeout 1h
+func TestStatefulSetKeepsDataThroughFaults(t *testing.T) {
 	s := newSet(t, 3)
 
 	// With podManagementPolicy OrderedReady the second pod would wait for the first, which says for

@@ -16,7 +16,7 @@ import (
 )
 
 // The example prints metrics from both Prometheus and OpenTelemetry.
-func TestRun(t *testing.T) {
+func TestRunPrintsMetricsOfBothLibraries(t *testing.T) {
 	var out strings.Builder
 	if err := run(&out); err != nil {
 		t.Fatal(err)
@@ -29,7 +29,7 @@ func TestRun(t *testing.T) {
 }
 
 // Prometheus and OpenTelemetry both export every metric with its values and labels.
-func TestBothHaveAll(t *testing.T) {
+func TestBothLibrariesExportEveryMetric(t *testing.T) {
 	opened := time.Now()
 	node, err := chubby.Open(chubby.Options{Cell: "orders"})
 	if err != nil {

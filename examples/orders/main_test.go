@@ -39,7 +39,7 @@ func order(t *testing.T, addr net.Addr, number int) (by string) {
 
 // Orders get consecutive numbers at any replica, even when the leader stops and another replica
 // takes over.
-func TestOrders(t *testing.T) {
+func TestOrderNumbersHaveNoGapAcrossFailover(t *testing.T) {
 	cell := chubbytest.NewCell(t, 3)
 	defer http.DefaultClient.CloseIdleConnections()
 	addrs, stop, ended := make(map[string]net.Addr), make(map[string]context.CancelFunc), make(chan error, 3)
@@ -76,7 +76,7 @@ func TestOrders(t *testing.T) {
 }
 
 // The example program serves an order as a single-node cell, and shuts down cleanly.
-func TestRun(t *testing.T) {
+func TestRunServesOrdersAsSingleNode(t *testing.T) {
 	l, free := listen(t), listen(t)
 	peers := map[string]string{"a": free.Addr().String()}
 	free.Close()

@@ -14,7 +14,7 @@ import (
 
 // A process that restarts on its data directory leads again with a larger fencing token. The cell
 // has one member for speed; examples/cluster tests three.
-func TestRun(t *testing.T) {
+func TestRestartedLeaderGetsLargerFencingToken(t *testing.T) {
 	peers := map[string]string{"a": freeaddr.New(t)}
 	dir := t.TempDir()
 	lead := func() fence.Sequencer {

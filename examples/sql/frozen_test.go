@@ -27,7 +27,7 @@ func frozenGuard(bounded bool) *sqlfence.Guard {
 	return sqlfence.New("local", "/payer")
 }
 
-// TestMain also is the old leader of TestFrozenLeader, in a process of its own.
+// TestMain also is the old leader of TestFrozenLeaderBlocksSuccessorOnlyIfUnbounded, in a process of its own.
 func TestMain(m *testing.M) {
 	source := os.Getenv("OLD_LEADER_SOURCE")
 	if source == "" {
@@ -58,7 +58,7 @@ func oldLeader(source string, bounded bool) error {
 
 // With NewPostgres, a leader frozen inside Do does not block its successor, and its transaction
 // never commits. With New, the successor waits for the frozen leader.
-func TestFrozenLeader(t *testing.T) {
+func TestFrozenLeaderBlocksSuccessorOnlyIfUnbounded(t *testing.T) {
 	socket := postgres(t)
 	if socket == "" {
 		t.Skip("PostgreSQL is not installed")

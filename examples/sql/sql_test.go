@@ -59,7 +59,7 @@ func do(t *testing.T, db *sql.DB, level sql.IsolationLevel, s fence.Sequencer) e
 
 // On real databases, no lock holder commits after its successor, even with concurrent writers or a
 // holder that pauses in or between transactions.
-func TestFenced(t *testing.T) {
+func TestGuardRejectsStaleHoldersInRealDatabases(t *testing.T) {
 	for name, d := range databases(t) {
 		for _, level := range d.levels {
 			t.Run(name+"/"+strings.ReplaceAll(level.String(), " ", ""), func(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 
 // The sqlwitness register passes the witnesstest suite on each real database. The test is in this
 // module because the drivers are.
-func TestWitness(t *testing.T) {
+func TestSQLWitnessPassesConformance(t *testing.T) {
 	for name, d := range databases(t) {
 		t.Run(name, func(t *testing.T) {
 			db := d.open(t)

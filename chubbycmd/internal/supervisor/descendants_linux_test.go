@@ -12,7 +12,7 @@ import (
 
 // The supervisor works out which processes belong to the program. Each step gives the contents of
 // /proc and the processes that a stop would signal.
-func TestFamily(t *testing.T) {
+func TestDescendantsAreTrackedAcrossProcScans(t *testing.T) {
 	const guard, own = 1, 1
 	// A process is its parent, its number and its session.
 	type table [][3]int
@@ -103,7 +103,7 @@ func TestFamily(t *testing.T) {
 
 // However a job under su is stopped, the supervisor reports completion only after the job's
 // children in their separate session have exited.
-func TestJobOfSuEndsWhole(t *testing.T) {
+func TestStopWaitsForAllProcessesUnderSu(t *testing.T) {
 	t.Parallel()
 	// The job tells the numbers of su and of itself. What it leaves works on for a while, whatever
 	// it is told, and is not alone then.
@@ -146,7 +146,7 @@ func underSu(script string) string {
 }
 
 // The supervisor kills a job that ignores SIGTERM, even if su runs the job in a separate session.
-func TestStubbornJobOfSu(t *testing.T) {
+func TestJobUnderSuIgnoringSIGTERMIsKilled(t *testing.T) {
 	t.Parallel()
 	holder, lines := begin(t, second/10, underSu(`trap '' TERM; `+child+` wait; sleep 1000`))
 	want(t, lines, "begun")
@@ -156,7 +156,7 @@ func TestStubbornJobOfSu(t *testing.T) {
 
 // The supervisor neither stops nor waits for a daemon that the program started, whether the program
 // exits or is stopped.
-func TestDaemonStays(t *testing.T) {
+func TestDaemonOutlivesProgram(t *testing.T) {
 	t.Parallel()
 	for then, code := range map[string]int{`exit 5`: 5, `exec sleep 1000`: 128 + 15} {
 		t.Run(then, func(t *testing.T) {
@@ -187,7 +187,7 @@ func TestDaemonStays(t *testing.T) {
 
 // A holder can start its program even if the holder's own binary was replaced or removed while it
 // waited.
-func TestOwnFileGone(t *testing.T) {
+func TestStartWorksAfterBinaryIsRemoved(t *testing.T) {
 	l, err := Start(Options{Guard: []string{"/no/such/file", "guard"}, Program: []string{"sh", "-c", "exit 6"}, Env: os.Environ()}, time.Hour)
 	if err != nil {
 		t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 
 // The program gets a signal exactly once, whichever of the processes receive it and in whatever
 // order.
-func TestRelay(t *testing.T) {
+func TestRelayDeliversEachSignalOnce(t *testing.T) {
 	const ms = time.Millisecond
 	type event struct {
 		at  time.Duration

@@ -60,7 +60,7 @@ func takeAll(t *testing.T, db *sql.DB) (n int, release func()) {
 
 // The register reserves one connection of a limited pool and replaces it if it breaks. The register
 // never reserves a pool's only connection.
-func TestKeptConnection(t *testing.T) {
+func TestRegisterReservesOnePoolConnection(t *testing.T) {
 	for limit, left := range map[int]int{0: 10, 1: 1, 4: 3} {
 		synctest.Test(t, func(t *testing.T) {
 			server := new(emptyDB)

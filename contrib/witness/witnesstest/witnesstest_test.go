@@ -59,9 +59,9 @@ const (
 	anyVersion = "takes any version for a missing value"
 )
 
-// The suite accepts a correct register. TestFaults also runs this test in a child process with
+// The suite accepts a correct register. TestSuiteDetectsFaultyRegisters also runs this test in a child process with
 // faulty registers; most skip [Test], which would catch them before the race.
-func TestStore(t *testing.T) {
+func TestSuiteAcceptsCorrectRegister(t *testing.T) {
 	s := &store{fault: os.Getenv(faultKey)}
 	if s.fault != "" && s.fault != anyVersion {
 		Race(t, func() Register { return s })
@@ -71,9 +71,9 @@ func TestStore(t *testing.T) {
 }
 
 // The suite fails for a register that loses updates, returns stale values or ignores versions.
-func TestFaults(t *testing.T) {
+func TestSuiteDetectsFaultyRegisters(t *testing.T) {
 	for fault, want := range map[string]string{"compares first": "it was lost", "answers from a replica": "an old value", anyVersion: "there is none"} {
-		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestStore$")
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestSuiteAcceptsCorrectRegister$")
 		cmd.Env = append(os.Environ(), faultKey+"="+fault)
 		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
 			t.Errorf("a store that %s: %v, want the error %q\n%s", fault, err, want, out)

@@ -69,7 +69,7 @@ func (r request) run() error {
 		return err
 	}
 	if len(r.testArgs) == 0 {
-		return errors.New("name a package, as in: go run ./internal/test/replay ./recipes -run TestLocker")
+		return errors.New("name a package, as in: go run ./internal/test/replay ./recipes -run TestLockerRunsJobOncePerInterval")
 	}
 	overlay, err := writeOverlay(files, r.overlay)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 
 // The client uses HTTP/1.1, so that a request that times out on a dead connection also discards
 // that connection.
-func TestConnectionOfItsOwn(t *testing.T) {
+func TestConcurrentRequestsShareNoConnection(t *testing.T) {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) { io.WriteString(w, q.Proto) }))
 	s.EnableHTTP2 = true
 	s.StartTLS()
