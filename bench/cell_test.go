@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -16,6 +15,8 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/bench/internal/child"
+	"github.com/chubbygo/chubby/bench/internal/cputime"
 )
 
 // openCell opens n nodes on free ports and waits until all are ready. The cell leader comes first.
@@ -23,7 +24,11 @@ func openCell(b *testing.B, n int, with ...func(*chubby.Options)) []*chubby.Node
 	b.Helper()
 	dir := b.TempDir()
 	peers := make(map[string]string)
-	for i, addr := range freeAddrs(b, n) {
+	addrs, err := child.FreeAddrs(n)
+	if err != nil {
+		b.Fatal(err)
+	}
+	for i, addr := range addrs {
 		peers[fmt.Sprintf("n%d", i)] = addr
 	}
 	var nodes []*chubby.Node
@@ -55,20 +60,6 @@ func openCell(b *testing.B, n int, with ...func(*chubby.Options)) []*chubby.Node
 	return nodes
 }
 
-// freeAddrs finds n ports. It holds all of them until it has the last, or two could be the same.
-func freeAddrs(b *testing.B, n int) (addrs []string) {
-	b.Helper()
-	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			b.Fatal(err)
-		}
-		defer l.Close()
-		addrs = append(addrs, l.Addr().String())
-	}
-	return addrs
-}
-
 // run has callers do b.N operations in all and reports the times of single ones beside the rate.
 func run(b *testing.B, callers int, op func(caller, i int) error) {
 	b.Helper()
@@ -78,7 +69,7 @@ func run(b *testing.B, callers int, op func(caller, i int) error) {
 	var failed atomic.Pointer[error]
 	var wg sync.WaitGroup
 	b.ResetTimer()
-	used := cpuTime()
+	used := cputime.Used()
 	for caller := range callers {
 		wg.Go(func() {
 			for {
@@ -97,7 +88,7 @@ func run(b *testing.B, callers int, op func(caller, i int) error) {
 	}
 	wg.Wait()
 	b.StopTimer()
-	used = cpuTime() - used
+	used = cputime.Used() - used
 	if err := failed.Load(); err != nil {
 		b.Fatal(*err)
 	}

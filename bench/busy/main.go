@@ -7,14 +7,11 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"log"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -23,6 +20,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/chubbygo/chubby/bench/internal/child"
 )
 
 const (
@@ -68,8 +67,7 @@ type event struct {
 
 // cell is the three processes, and what they have reported. One goroutine uses it.
 type cell struct {
-	processes [members]*exec.Cmd
-	inputs    [members]io.Writer
+	processes [members]*child.Process
 	events    chan event
 
 	urls    [members]string
@@ -99,7 +97,7 @@ func runOnce() error {
 
 	var served, waited atomic.Int64
 	for i, url := range c.urls {
-		fmt.Fprintln(c.inputs[i]) // starts the goroutines that compute
+		fmt.Fprintln(c.processes[i].Stdin) // starts the goroutines that compute
 		for range *requests * *processors {
 			background.Go(func() { sendRequests(ctx, url, &served, &waited) })
 		}
@@ -119,7 +117,7 @@ func runOnce() error {
 	}
 
 	dead, died := c.leader, time.Now()
-	if err := c.processes[dead].Process.Kill(); err != nil {
+	if err := c.processes[dead].Signal(os.Kill); err != nil {
 		return err
 	}
 	if !c.follow(nextLimit, func() bool { return c.leader != dead }) {
@@ -135,7 +133,7 @@ func (c *cell) start(ctx context.Context, dir string, background *sync.WaitGroup
 	if err != nil {
 		return err
 	}
-	addrs, err := findFreeAddrs()
+	addrs, err := child.FreeAddrs(members)
 	if err != nil {
 		return err
 	}
@@ -152,40 +150,20 @@ func (c *cell) start(ctx context.Context, dir string, background *sync.WaitGroup
 		if *verbose {
 			p.Stderr = os.Stderr
 		}
-		input, inputErr := p.StdinPipe()
-		output, outputErr := p.StdoutPipe()
-		if err := errors.Join(inputErr, outputErr, p.Start()); err != nil {
+		report := func(line string) {
+			what, value, _ := strings.Cut(line, " ")
+			select {
+			case c.events <- event{i, what, value}:
+			case <-ctx.Done():
+			}
+		}
+		c.processes[i], err = child.Start(p, child.Options{OnLine: report, OnExit: func(error) { report(eventStops) }})
+		if err != nil {
 			return err
 		}
-		c.processes[i], c.inputs[i] = p, input
-		background.Go(func() {
-			report := func(what, value string) {
-				select {
-				case c.events <- event{i, what, value}:
-				case <-ctx.Done():
-				}
-			}
-			for lines := bufio.NewScanner(output); lines.Scan(); {
-				what, value, _ := strings.Cut(lines.Text(), " ")
-				report(what, value)
-			}
-			_ = p.Wait() // It was killed.
-			report(eventStops, "")
-		})
+		background.Go(func() { <-c.processes[i].Done })
 	}
 	return nil
-}
-
-func findFreeAddrs() (addrs []string, err error) {
-	for range members {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			return nil, err
-		}
-		defer l.Close()
-		addrs = append(addrs, l.Addr().String())
-	}
-	return addrs, nil
 }
 
 // follow takes in the members' events until done, and reports whether that was within d.

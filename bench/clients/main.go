@@ -23,13 +23,14 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"net"
 	"os"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/bench/internal/child"
+	"github.com/chubbygo/chubby/bench/internal/cputime"
 )
 
 func main() {
@@ -41,10 +42,7 @@ func main() {
 		return
 	}
 	if len(os.Args) == 3 && os.Args[1] == crowdArgument {
-		if err := runCrowd(os.Args[2]); err != nil {
-			fmt.Fprintln(os.Stderr, "clients:", err)
-			os.Exit(1)
-		}
+		runCrowd(os.Args[2])
 		return
 	}
 	d := driver{}
@@ -166,15 +164,7 @@ func (d *driver) dialled(ctx context.Context) error {
 			return err
 		}
 		time.Sleep(20 * time.Second) // more than a lease
-		lost, shaken := 0, 0
-		for _, l := range locks {
-			switch {
-			case l.GoneReason() != nil:
-				lost++
-			case l.Context().Err() != nil:
-				shaken++
-			}
-		}
+		lost, shaken := countDisturbed(locks)
 		how := "handed over"
 		if gone {
 			how = "gone"
@@ -188,28 +178,19 @@ func (d *driver) dialled(ctx context.Context) error {
 }
 
 // openCell starts three nodes and waits until they are ready.
-func (d *driver) openCell(dir string) error {
-	var peers []string
-	var taken []net.Listener // all at once, so that no port is given twice
-	for i := range 3 {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			return err
-		}
-		taken = append(taken, l)
-		peers = append(peers, fmt.Sprintf("n%d=%s", i, l.Addr()))
-		d.addrs = append(d.addrs, l.Addr().String())
+func (d *driver) openCell(dir string) (err error) {
+	if d.addrs, err = child.FreeAddrs(3); err != nil {
+		return err
 	}
-	for _, l := range taken {
-		if err := l.Close(); err != nil {
-			return err
-		}
+	var peers []string
+	for i, addr := range d.addrs {
+		peers = append(peers, fmt.Sprintf("n%d=%s", i, addr))
 	}
 	d.peers = strings.Join(peers, ",")
 	if d.back {
 		d.peers += securedSuffix
 	}
-	for i := range taken {
+	for i := range d.addrs {
 		n, err := startNode(fmt.Sprint("n", i), dir, d.peers)
 		if err != nil {
 			return err
@@ -249,7 +230,7 @@ func (d *driver) cost(what string) error {
 	time.Sleep(5 * time.Second)
 	var before, taken []time.Duration
 	look := func() (list []time.Duration, err error) {
-		list = append(list, cpuTime())
+		list = append(list, cputime.Used())
 		for _, n := range d.nodes {
 			c, err := n.cpuTime()
 			if err != nil {

@@ -13,10 +13,11 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/bench/internal/child"
+	"github.com/chubbygo/chubby/bench/internal/cputime"
 )
 
 const (
@@ -31,10 +32,9 @@ const (
 // clients. So its processor time can be measured separately. It reads one question from each line
 // of its standard input, answers with one line, and ends when the input ends.
 type process struct {
+	*child.Process
 	id      string
-	cmd     *exec.Cmd
-	in      io.WriteCloser
-	answers *bufio.Reader
+	answers chan string // closed when the process has exited
 }
 
 // startNode starts a member.
@@ -57,41 +57,31 @@ func startProcess(id string, args ...string) (*process, error) {
 	case strings.HasSuffix(args[len(args)-1], securedSuffix): // only members under -return have a secret
 		args = append([]string{"taskset", "-c", fmt.Sprintf("0-%d", half-1)}, args...)
 	}
-	n := &process{id: id, cmd: exec.Command(args[0], args[1:]...)}
-	n.cmd.Stderr = os.Stderr
-	n.in, err = n.cmd.StdinPipe()
-	if err != nil {
-		return nil, err
-	}
-	out, err := n.cmd.StdoutPipe()
-	if err != nil {
-		return nil, err
-	}
-	n.answers = bufio.NewReader(out)
-	return n, n.cmd.Start()
+	cmd := exec.Command(args[0], args[1:]...)
+	cmd.Stderr = os.Stderr
+	n := &process{id: id, answers: make(chan string, 1)}
+	n.Process, err = child.Start(cmd, child.Options{
+		OnLine: func(line string) { n.answers <- line },
+		OnExit: func(error) { close(n.answers) },
+	})
+	return n, err
 }
 
-func (n *process) stop() error { return errors.Join(n.in.Close(), n.cmd.Wait()) }
-
-// kill ends the process as a crash does.
-func (n *process) kill() {
-	_ = n.cmd.Process.Kill() // an error means that the process has ended already
-	_ = n.stop()             // the error only says that the process was killed
-}
+func (n *process) stop() error { return errors.Join(n.Stdin.Close(), n.Wait()) }
 
 // ask sends one question, and scans its answer.
 func (n *process) ask(question string, answer ...any) error {
-	if _, err := fmt.Fprintln(n.in, question); err != nil {
+	if _, err := fmt.Fprintln(n.Stdin, question); err != nil {
 		return fmt.Errorf("%s: %w", n.id, err)
 	}
-	line, err := n.answers.ReadString('\n')
-	if err != nil {
-		return fmt.Errorf("%s: %w", n.id, err)
+	line, ok := <-n.answers
+	if !ok {
+		return fmt.Errorf("%s: %w", n.id, io.EOF)
 	}
 	if why, failed := strings.CutPrefix(line, "error "); failed {
 		return fmt.Errorf("%s: %s: %s", n.id, question, strings.TrimSpace(why))
 	}
-	_, err = fmt.Sscan(line, answer...)
+	_, err := fmt.Sscan(line, answer...)
 	return err
 }
 
@@ -124,14 +114,19 @@ func runNode(id, dir, peers string) error {
 		return err
 	}
 	defer n.Close()
+	answerQuestions(func(question string) (any, error) { return answerNodeQuestion(n, question) })
+	return nil
+}
+
+// answerQuestions prints one line for each line of standard input, until the input ends.
+func answerQuestions(answerTo func(question string) (any, error)) {
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
-		answer, err := answerNodeQuestion(n, in.Text())
+		answer, err := answerTo(in.Text())
 		if err != nil {
 			answer = fmt.Sprint("error ", strings.ReplaceAll(err.Error(), "\n", "; "))
 		}
 		fmt.Println(answer)
 	}
-	return nil
 }
 
 func answerNodeQuestion(n *chubby.Node, question string) (answer any, err error) {
@@ -142,7 +137,7 @@ func answerNodeQuestion(n *chubby.Node, question string) (answer any, err error)
 	case "ready":
 		return true, n.WaitReady(ctx)
 	case "cpu":
-		return int64(cpuTime()), nil
+		return int64(cputime.Used()), nil
 	case "term":
 		return n.Status().Term, nil
 	case "leads":
@@ -158,13 +153,4 @@ func answerNodeQuestion(n *chubby.Node, question string) (answer any, err error)
 			return err
 		})
 	}
-}
-
-// cpuTime returns the processor time that this process has used.
-func cpuTime() time.Duration {
-	var r syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &r); err != nil {
-		return 0
-	}
-	return time.Duration(r.Utime.Nano() + r.Stime.Nano())
 }

@@ -14,6 +14,8 @@ import (
 	"github.com/lni/dragonboat/v4/logger"
 	"github.com/lni/dragonboat/v4/plugin/tan"
 	"github.com/lni/dragonboat/v4/statemachine"
+
+	"github.com/chubbygo/chubby/bench/internal/child"
 )
 
 // dragonboatShard is the one Raft group of this cell.
@@ -42,7 +44,7 @@ func openDragonboat(ctx context.Context, dir string) (_ system, err error) {
 			err = errors.Join(err, s.Close())
 		}
 	}()
-	addrs, err := freeAddrs(nodes)
+	addrs, err := child.FreeAddrs(nodes)
 	if err != nil {
 		return nil, err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/url"
 	"path/filepath"
 	"slices"
@@ -15,6 +14,8 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3client"
 	"go.uber.org/zap"
+
+	"github.com/chubbygo/chubby/bench/internal/child"
 )
 
 // etcdQuotaBytes is the largest backend that etcd recommends. The default of 2 GiB would end a long run, because nothing
@@ -49,7 +50,7 @@ func openEtcdWith(ctx context.Context, dir, name string, connect func(*embed.Etc
 		}
 	}()
 	// A peer's address stands in every member's configuration, so it must be known before anyone listens.
-	addrs, err := freeAddrs(2 * nodes)
+	addrs, err := child.FreeAddrs(2 * nodes)
 	if err != nil {
 		return nil, err
 	}
@@ -189,17 +190,3 @@ func (l *etcdLocker) Lock(ctx context.Context, path string) error {
 func (l *etcdLocker) Unlock(ctx context.Context) error { return l.held.Unlock(ctx) }
 
 func (l *etcdLocker) Close() error { return l.session.Close() }
-
-// freeAddrs gives n distinct loopback addresses that nobody listened on a moment ago.
-func freeAddrs(n int) ([]string, error) {
-	var addrs []string
-	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			return nil, err
-		}
-		defer l.Close() // Held until all are chosen, so that none is given twice.
-		addrs = append(addrs, l.Addr().String())
-	}
-	return addrs, nil
-}

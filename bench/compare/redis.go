@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+
+	"github.com/chubbygo/chubby/bench/internal/child"
 )
 
 // redis is what ChubbyGo compared itself with: a leader, two replicas and a sentinel. The leader syncs each write
@@ -25,7 +27,7 @@ func openRedis(ctx context.Context, dir string) (_ setter, err error) {
 	if err != nil {
 		return nil, err
 	}
-	addrs, err := freeAddrs(4)
+	addrs, err := child.FreeAddrs(4)
 	if err != nil {
 		return nil, err
 	}

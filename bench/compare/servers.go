@@ -2,54 +2,35 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
-	"os"
 	"os/exec"
 	"strings"
 	"time"
+
+	"github.com/chubbygo/chubby/bench/internal/child"
 )
 
 // servers are processes of one product.
-type servers struct{ running []*server }
-
-type server struct {
-	cmd  *exec.Cmd
-	done chan struct{} // closed when it has ended
-}
+type servers struct{ running []*child.Process }
 
 // start runs a program in dir, with its output in a file there.
 func (s *servers) start(dir, name, program string, args ...string) error {
-	out, err := os.Create(dir + "/" + name + ".out")
-	if err != nil {
-		return err
-	}
-	defer out.Close() // the process has its own
 	cmd := exec.Command(program, args...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, out, out
-	if err := cmd.Start(); err != nil {
-		return err
+	cmd.Dir = dir
+	p, err := child.Start(cmd, child.Options{Log: dir + "/" + name + ".out"})
+	if err == nil {
+		s.running = append(s.running, p)
 	}
-	p := &server{cmd, make(chan struct{})}
-	s.running = append(s.running, p)
-	go func() {
-		defer close(p.done)
-		_ = cmd.Wait() // killed by Close, or gone by itself: then its callers tell
-	}()
-	return nil
+	return err
 }
 
 // Close kills them: their data are of no use any more.
 func (s *servers) Close() error {
-	var errs []error
 	for _, p := range s.running {
-		if err := p.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
-			errs = append(errs, err)
-		}
-		<-p.done
+		p.Kill()
 	}
-	return errors.Join(errs...)
+	return nil
 }
 
 // lookup gives a program's path, looking beyond PATH where distributions put it, or errMissing.

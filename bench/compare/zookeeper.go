@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/chubbygo/chubby/bench/internal/child"
 )
 
 // zooKeeper is an ensemble of three servers from the distribution's package, with its default of syncing each write. It
@@ -28,7 +30,7 @@ func openZooKeeper(ctx context.Context, dir string) (_ setter, err error) {
 	if _, err := os.Stat(jar); err != nil {
 		return nil, fmt.Errorf("%w: there is no %s", errMissing, jar)
 	}
-	addrs, err := freeAddrs(3 * nodes) // for clients, for followers, for elections
+	addrs, err := child.FreeAddrs(3 * nodes) // for clients, for followers, for elections
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,9 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/chubbygo/chubby/bench/internal/child"
+	"github.com/chubbygo/chubby/bench/internal/netns"
 )
 
 // A fault is something that happens to a holder that lives.
@@ -24,7 +27,7 @@ type fault struct {
 	trouble   string // why the holder is not covered; "" if it is covered
 
 	// prepare runs before any worker starts. It returns the function that injects the fault.
-	prepare func(l *lab, machine string) (inject func(holder *process) (undo func()))
+	prepare func(l *lab, m *netns.Machine) (inject func(holder *process) (undo func()))
 }
 
 const inBetween = "a proxy or NAT is in between"
@@ -55,7 +58,7 @@ func injectFault(l *lab, f fault, dialled bool) string {
 	if dialled {
 		own.Machine = "x"
 	}
-	inject := f.prepare(l, own.Machine)
+	inject := f.prepare(l, l.machines[own.Machine])
 	holder := l.start(own)
 	if dialled {
 		l.start(settings{Machine: "a"})
@@ -123,21 +126,21 @@ func injectFault(l *lab, f fault, dialled bool) string {
 
 func undoNothing() {}
 
-func freeze(*lab, string) func(*process) func() {
+func freeze(*lab, *netns.Machine) func(*process) func() {
 	return func(holder *process) func() {
 		holder.signal(syscall.SIGSTOP)
 		return func() { holder.signal(syscall.SIGCONT) }
 	}
 }
 
-func cutOff(_ *lab, machine string) func(*process) func() {
+func cutOff(_ *lab, m *netns.Machine) func(*process) func() {
 	return func(*process) func() {
-		mustRunShell("ip link set to-%s down", machine)
-		return func() { mustRunShell("ip link set to-%s up", machine) }
+		check(netns.IP("link set " + m.Link + " down"))
+		return func() { check(netns.IP("link set " + m.Link + " up")) }
 	}
 }
 
-func closeDescriptors(*lab, string) func(*process) func() {
+func closeDescriptors(*lab, *netns.Machine) func(*process) func() {
 	return func(holder *process) func() {
 		if closed := holder.query(orderClose).Closed; closed != 2 {
 			fail("the holder has closed %d descriptors of lifelines, not 2", closed)
@@ -147,21 +150,21 @@ func closeDescriptors(*lab, string) func(*process) func() {
 }
 
 // destroySockets has the holder's own kernel abort its connections.
-func destroySockets(_ *lab, machine string) func(*process) func() {
+func destroySockets(_ *lab, m *netns.Machine) func(*process) func() {
 	return func(*process) func() {
-		if err := runShell("ip netns exec %s ss -K -t dport = %s", machine, port); err != nil {
+		if _, err := child.Output(exec.Command("ss", "-K", "-t", "dport", "=", port), m.Enter); err != nil {
 			skip("%v", err)
 		}
 		return undoNothing
 	}
 }
 
-func forgeSegments(_ *lab, machine string) func(*process) func() {
-	f := startForger("to-" + machine)
+func forgeSegments(l *lab, m *netns.Machine) func(*process) func() {
+	f := startForger(m.Link)
 	return func(*process) func() {
-		before := countDroppedUnsigned()
+		before := l.countDroppedUnsigned()
 		await("the members' kernels to drop the forgeries", func() bool {
-			return f.forge(subnet(machine)+".2") > 0 && countDroppedUnsigned() > before
+			return f.forge(m.Addr) > 0 && l.countDroppedUnsigned() > before
 		})
 		return undoNothing
 	}
@@ -169,22 +172,22 @@ func forgeSegments(_ *lab, machine string) func(*process) func() {
 
 // forgeBehindNAT simulates a NAT that drops its connections, and sends FINs and resets in the
 // holder's name.
-func forgeBehindNAT(_ *lab, machine string) func(*process) func() {
-	err := runShell(`nft 'add table ip nat; add chain ip nat out { type nat hook postrouting priority 100; }
-		add rule ip nat out ip saddr %s.2 masquerade'`, subnet(machine))
-	if err != nil {
+func forgeBehindNAT(l *lab, m *netns.Machine) func(*process) func() {
+	rules := `add table ip nat; add chain ip nat out { type nat hook postrouting priority 100; }
+		add rule ip nat out ip saddr ` + m.Addr + " masquerade"
+	if _, err := child.Output(exec.Command("nft", rules), nil); err != nil {
 		skip("%v", err)
 	}
-	f := startForger("to-b")
+	f := startForger(l.machines["b"].Link)
 	return func(*process) func() {
-		f.forge(subnet("b") + ".1")
+		f.forge(l.machines["b"].Gateway)
 		return undoNothing
 	}
 }
 
 // restartProxies puts a proxy on the router in front of each member. A restart closes all its
 // connections.
-func restartProxies(l *lab, _ string) func(*process) func() {
+func restartProxies(l *lab, _ *netns.Machine) func(*process) func() {
 	var mu sync.Mutex
 	var conns []net.Conn
 	pass := func(front net.Conn, to string) {
@@ -203,7 +206,7 @@ func restartProxies(l *lab, _ string) func(*process) func() {
 		_, _ = io.Copy(front, back)
 	}
 	for member, addr := range l.peers {
-		l.peers[member] = subnet(member) + ".1:" + port
+		l.peers[member] = l.machines[member].Gateway + ":" + port
 		listener := must(net.Listen("tcp", l.peers[member]))
 		go func() {
 			for {
@@ -230,10 +233,9 @@ func (l *lab) chooseSandboxNetwork() (err error) {
 		// The trial runs this program, which needs more of gVisor than a small one does.
 		cmd := l.sandboxCommand("y", []string{must(os.Executable()), "-h"})
 		cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &out, &out, time.Second
-		if err = cmd.Start(); err == nil {
-			timeout := time.AfterFunc(waitTimeout, func() { _ = cmd.Process.Kill() })
-			err = cmd.Wait()
-			timeout.Stop()
+		var p *child.Process
+		if p, err = child.Start(cmd, child.Options{}); err == nil {
+			err = p.WaitOrKill(waitTimeout)
 		}
 		if err == nil {
 			return nil
@@ -253,7 +255,7 @@ func (l *lab) sandboxCommand(machine string, args []string) *exec.Cmd {
 		"root":       object{"path": "/", "readonly": true},
 		"mounts":     []object{{"type": "bind", "source": l.dir, "destination": l.dir, "options": []string{"rw"}}},
 		"process":    object{"args": args, "cwd": "/"},
-		"linux":      object{"namespaces": []object{{"type": "network", "path": "/run/netns/" + machine}}},
+		"linux":      object{"namespaces": []object{{"type": "network", "path": l.machines[machine].Path()}}},
 	}
 	check(os.WriteFile(filepath.Join(bundle, "config.json"), must(json.Marshal(spec)), 0o600))
 	return exec.Command("runsc", "--root=/run/runsc", "--ignore-cgroups", "--network="+l.sandboxNetwork,

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/chubbygo/chubby/bench/internal/child"
 )
 
 // forger is a middlebox on the lab's router that ends connections with forged segments that have
@@ -136,10 +138,10 @@ func buildPacket(key flow, at position, flags byte, options []byte) []byte {
 
 // countDroppedUnsigned returns how many segments the kernel has dropped on two members' machines
 // for lack of a signature. It shows that forgeries came as far as the lifelines.
-func countDroppedUnsigned() (dropped int) {
+func (l *lab) countDroppedUnsigned() (dropped int) {
 	for _, machine := range []string{"b", "c"} {
-		netstat := must(exec.Command("ip", "netns", "exec", machine, "cat", "/proc/net/netstat").Output())
-		lines := strings.Split(string(netstat), "\n")
+		netstat := must(child.Output(exec.Command("cat", "/proc/net/netstat"), l.machines[machine].Enter))
+		lines := strings.Split(netstat, "\n")
 		names, values := strings.Fields(lines[0]), strings.Fields(lines[1])
 		dropped += must(strconv.Atoi(values[slices.Index(names, "TCPMD5NotFound")]))
 	}

@@ -5,12 +5,15 @@ package main
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/chubbygo/chubby/bench/internal/child"
 )
 
 const (
@@ -68,7 +71,7 @@ func killElected(l *lab, dialled bool) string {
 		case "panic":
 			elected.sendOrder(orderPanic)
 		default:
-			check(os.WriteFile(cgroup+"/cgroup.procs", []byte(strconv.Itoa(elected.cmd.Process.Pid)), 0))
+			check(os.WriteFile(cgroup+"/cgroup.procs", []byte(strconv.Itoa(elected.Cmd.Process.Pid)), 0))
 			elected.sendOrder(orderAllocate)
 		}
 		next := l.nextLeader()
@@ -85,7 +88,7 @@ func killElected(l *lab, dialled bool) string {
 		} else {
 			plain, byWay[way] = append(plain, took), append(byWay[way], took)
 		}
-		<-elected.ended
+		<-elected.Done
 		again := l.start(elected.settings)
 		again.sendOrder(orderCampaign)
 		candidates[slices.Index(candidates, elected)] = again
@@ -157,7 +160,8 @@ func makeCgroup(dir string) (string, error) {
 			return "", err
 		}
 	}
-	return path, runShell("echo $$ > %q", filepath.Join(path, "cgroup.procs"))
+	_, err := child.Output(exec.Command("sh", "-c", `echo $$ > "$0"`, filepath.Join(path, "cgroup.procs")), nil)
+	return path, err
 }
 
 // removeCgroup removes the cgroup of a lab that has ended, if the lab made one.
@@ -191,7 +195,7 @@ func measureMemory(l *lab) string {
 		}
 		for _, p := range append(members, crowd) {
 			p.signal(syscall.SIGKILL)
-			<-p.ended
+			<-p.Done
 			check(os.RemoveAll(filepath.Join(l.dir, p.Machine)))
 		}
 	}

@@ -3,20 +3,20 @@
 package main
 
 import (
-	"bufio"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
 
+	"github.com/chubbygo/chubby/bench/internal/child"
+	"github.com/chubbygo/chubby/bench/internal/netns"
 	"github.com/chubbygo/chubby/internal/transport/lifeline"
 )
 
@@ -27,13 +27,14 @@ const (
 	port        = "8900"
 )
 
-// machines are the namespaces behind the router. The first three run the members.
-var machines = []string{"a", "b", "c", "x", "y"}
+// The names of the machines that run the members, and of those that run remote clients.
+var memberMachines, clientMachines = []string{"a", "b", "c"}, []string{"x", "y"}
 
 // lab is the router of one case, and the parent of its workers. A failure ends the process, and
 // with it everything in its namespaces.
 type lab struct {
 	dir        string
+	machines   map[string]*netns.Machine
 	peers      map[string]string // the address at which each member is dialled
 	board      *board
 	leaders    chan leader // receives a value each time that a worker begins to lead
@@ -69,17 +70,6 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// runShell runs shell commands, and stops at the first that fails.
-func runShell(format string, args ...any) error {
-	line := fmt.Sprintf(format, args...)
-	if out, err := exec.Command("sh", "-ec", line).CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w: %s", line, err, out)
-	}
-	return nil
-}
-
-func mustRunShell(format string, args ...any) { check(runShell(format, args...)) }
-
 // await polls until done returns true, and fails if that takes longer than waitTimeout.
 func await(what string, done func() bool) {
 	for end := time.Now().Add(waitTimeout); !done(); time.Sleep(10 * time.Millisecond) {
@@ -89,31 +79,21 @@ func await(what string, done func() bool) {
 	}
 }
 
-// subnet is the first three numbers of a machine's network. The router has .1 there, and the
-// machine .2.
-func subnet(machine string) string { return fmt.Sprintf("10.77.%d", machine[0]) }
-
 func runLab(name string) {
-	if os.Getpid() != 1 {
-		fail("-lab is for the program itself")
+	check(netns.BecomeRouter())
+	check(syscall.Mount("tmpfs", "/run", "tmpfs", 0, "")) // for the state of gVisor
+	l := &lab{
+		dir:      must(os.Getwd()),
+		machines: make(map[string]*netns.Machine),
+		peers:    make(map[string]string),
+		leaders:  make(chan leader, 1024),
 	}
-	l := &lab{dir: must(os.Getwd()), peers: make(map[string]string), leaders: make(chan leader, 1024)}
 	l.board = openBoard(filepath.Join(l.dir, "board"))
-	check(syscall.Mount("proc", "/proc", "proc", 0, ""))
-	check(syscall.Mount("tmpfs", "/run", "tmpfs", 0, ""))
-	check(os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0))
-	mustRunShell("ip link set lo up")
-	for _, m := range machines {
-		mustRunShell(`ip netns add %[1]s
-			ip link add to-%[1]s type veth peer name eth0 netns %[1]s
-			ip addr add %[2]s.1/24 dev to-%[1]s
-			ip link set to-%[1]s up
-			printf '%%s\n' 'link set lo up' 'addr add %[2]s.2/24 dev eth0' 'link set eth0 up' \
-				'route add default via %[2]s.1' | ip -n %[1]s -batch -`,
-			m, subnet(m))
+	for i, m := range slices.Concat(memberMachines, clientMachines) {
+		l.machines[m] = must(netns.NewRouted(i))
 	}
-	for _, m := range machines[:3] {
-		l.peers[m] = subnet(m) + ".2:" + port
+	for _, m := range memberMachines {
+		l.peers[m] = l.machines[m].Addr + ":" + port
 	}
 	if name == probeCase {
 		l.probe()
@@ -130,7 +110,7 @@ func runLab(name string) {
 
 // probe fails unless workers can start on the lab's machines, and the kernel supports lifelines.
 func (l *lab) probe() {
-	mustRunShell("ip netns exec a test -x %q -a -d %q", must(os.Executable()), l.dir)
+	must(child.Output(child.Self("-h"), l.machines["a"].Enter))
 	listener := must(net.Listen("tcp", "127.0.0.1:0"))
 	socket := must(lifeline.KernelSocket(must(net.Dial("tcp", listener.Addr().String()))))
 	check(socket.Sign([]byte("probe")))
@@ -140,39 +120,28 @@ func (l *lab) probe() {
 // process is a worker, as the lab sees it.
 type process struct {
 	settings
-	cmd     *exec.Cmd
-	in      io.Writer
+	*child.Process
 	answers chan report
-	ended   chan struct{} // closed when the process has ended
 }
 
 // start starts a worker on the machine s.Machine.
 func (l *lab) start(s settings) *process {
 	s.Peers, s.Lab = l.peers, l.dir
-	args := []string{must(os.Executable()), "-worker", string(must(json.Marshal(s)))}
-	cmd := exec.Command("ip", append([]string{"netns", "exec", s.Machine}, args...)...)
+	cmd := child.Self("-worker", string(must(json.Marshal(s))))
+	enter := l.machines[s.Machine].Enter
 	if s.Sandboxed {
-		cmd = l.sandboxCommand(s.Machine, args)
+		cmd, enter = l.sandboxCommand(s.Machine, cmd.Args), nil // gVisor enters the machine itself
 	}
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
-	p := &process{
-		settings: s,
-		cmd:      cmd,
-		in:       must(cmd.StdinPipe()),
-		answers:  make(chan report, 1),
-		ended:    make(chan struct{}),
-	}
-	out := bufio.NewScanner(must(cmd.StdoutPipe()))
-	check(cmd.Start())
-	go func() {
-		defer close(p.ended)
-		for out.Scan() {
+	p := &process{settings: s, answers: make(chan report, 1)}
+	p.Process = must(child.Start(cmd, child.Options{
+		Enter: enter,
+		OnLine: func(line string) {
 			var r report
-			if err := json.Unmarshal(out.Bytes(), &r); err != nil {
-				fail("the worker on %s says: %s", s.Machine, out.Text())
-			}
-			switch {
+			switch err := json.Unmarshal([]byte(line), &r); {
+			case err != nil:
+				fail("the worker on %s says: %s", s.Machine, line)
 			case r.Two:
 				l.twoLeaders.Store(true)
 			case r.Leads != 0:
@@ -180,16 +149,17 @@ func (l *lab) start(s settings) *process {
 			default:
 				p.answers <- r
 			}
-		}
-		_ = cmd.Wait()
-		if text := stderr.String(); cmd.ProcessState.Exited() && !strings.Contains(text, panicText) {
-			fail("the worker on %s has ended by itself: %s", s.Machine, text)
-		}
-	}()
+		},
+		OnExit: func(error) {
+			if text := stderr.String(); cmd.ProcessState.Exited() && !strings.Contains(text, panicText) {
+				fail("the worker on %s has ended by itself: %s", s.Machine, text)
+			}
+		},
+	}))
 	return p
 }
 
-func (p *process) sendOrder(order string) { must(fmt.Fprintln(p.in, order)) }
+func (p *process) sendOrder(order string) { must(fmt.Fprintln(p.Stdin, order)) }
 
 func (p *process) query(order string) report {
 	p.sendOrder(order)
@@ -204,10 +174,10 @@ func (p *process) query(order string) report {
 
 // signal sends a signal to a worker. If the worker has ended already, the failure says how.
 func (p *process) signal(s syscall.Signal) {
-	err := p.cmd.Process.Signal(s)
+	err := p.Signal(s)
 	if errors.Is(err, os.ErrProcessDone) {
-		<-p.ended
-		fail("the worker on %s has ended too early: %v", p.Machine, p.cmd.ProcessState)
+		<-p.Done
+		fail("the worker on %s has ended too early: %v", p.Machine, p.Cmd.ProcessState)
 	}
 	check(err)
 }
@@ -237,7 +207,7 @@ func (p *process) awaitProvedCrash(before int) {
 // startMembers starts the cell. Its members do not campaign yet.
 func (l *lab) startMembers() []*process {
 	var members []*process
-	for _, m := range machines[:3] {
+	for _, m := range memberMachines {
 		members = append(members, l.start(settings{Machine: m}))
 	}
 	return members

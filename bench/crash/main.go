@@ -9,16 +9,16 @@
 package main
 
 import (
-	"bytes"
 	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"regexp"
-	"runtime"
 	"strings"
 	"sync"
-	"syscall"
+
+	"github.com/chubbygo/chubby/bench/internal/child"
+	"github.com/chubbygo/chubby/bench/internal/netns"
 )
 
 var (
@@ -92,17 +92,6 @@ func whyNoLab() string {
 	return ""
 }
 
-// newNamespaces gives a process its own network, mounts and process IDs. When that process
-// ends, the kernel kills all processes that it has started.
-func newNamespaces() *syscall.SysProcAttr {
-	return &syscall.SysProcAttr{
-		Cloneflags:   syscall.CLONE_NEWNET | syscall.CLONE_NEWPID,
-		Unshareflags: syscall.CLONE_NEWNS,
-		Pdeathsig:    syscall.SIGKILL,
-		Setsid:       true, // so that no signal of job control reaches a frozen worker
-	}
-}
-
 // runTrials runs the chosen cases. It reports whether at least one ran and none failed.
 func runTrials(chosen *regexp.Regexp) bool {
 	parallel := 1 // so that cases do not disturb each other's times
@@ -144,23 +133,19 @@ func runTrials(chosen *regexp.Regexp) bool {
 
 // startLab runs one case in namespaces of its own, and returns what it printed.
 func startLab(name string) (string, error) {
-	runtime.LockOSThread() // Pdeathsig fires when the starting thread ends
-	defer runtime.UnlockOSThread()
 	dir, err := os.MkdirTemp("", "chubby-crash-")
 	if err != nil {
 		return err.Error(), err
 	}
 	defer os.RemoveAll(dir)
 	defer removeCgroup(dir)
-	self, err := os.Executable()
-	if err != nil {
+	var out strings.Builder
+	cmd := child.Self(append([]string{"-lab", name}, os.Args[1:]...)...)
+	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = dir, &out, &out, netns.Isolated()
+	cmd.SysProcAttr.Setsid = true // so that no signal of job control reaches a frozen worker
+	err = child.Run(cmd, child.Options{})
+	if err != nil && out.Len() == 0 {
 		return err.Error(), err
 	}
-	cmd := exec.Command(self, append([]string{"-lab", name}, os.Args[1:]...)...)
-	cmd.Dir, cmd.SysProcAttr = dir, newNamespaces()
-	out, err := cmd.CombinedOutput()
-	if err != nil && len(out) == 0 {
-		return err.Error(), err
-	}
-	return string(bytes.TrimSpace(out)), err
+	return strings.TrimSpace(out.String()), err
 }

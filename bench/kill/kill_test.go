@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chubbygo/chubby/bench/internal/child"
 	"github.com/chubbygo/chubby/fence"
 )
 
@@ -37,7 +38,7 @@ const (
 )
 
 func drive(mode, log string) error {
-	addrs, err := freeAddrs(1)
+	addrs, err := child.FreeAddrs(1)
 	if err != nil {
 		return err
 	}
@@ -48,7 +49,7 @@ func drive(mode, log string) error {
 	}
 	<-p.opened
 	if mode == frozenArgument {
-		if err := p.freeze(); err != nil {
+		if err := p.Freeze(); err != nil {
 			return err
 		}
 	}

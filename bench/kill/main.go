@@ -16,7 +16,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/signal"
-	"runtime"
 	"slices"
 	"syscall"
 	"time"
@@ -48,7 +47,6 @@ func playPart(args []string) bool {
 	case len(args) == 1 && args[0] == nodeArgument:
 		exit("kill: node", serve(os.Stdin, os.Stdout))
 	case len(args) > 0 && args[0] == routerArgument:
-		runtime.LockOSThread() // no other goroutine may move this thread, which the process is known by, into a node's network
 		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 		defer stop()
 		o, err := parse(args[1:])

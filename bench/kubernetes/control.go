@@ -16,6 +16,9 @@ import (
 	"path/filepath"
 	"sync"
 	"time"
+
+	"github.com/chubbygo/chubby/bench/internal/child"
+	"github.com/chubbygo/chubby/bench/internal/netns"
 )
 
 // servers are the programs of Kubernetes that run here, and etcd.
@@ -84,19 +87,15 @@ func startControl(ctx context.Context, wg *sync.WaitGroup, bin map[string]string
 	}
 
 	start := func(name string, args ...string) error {
-		log, err := os.Create(filepath.Join(dir, name+".log"))
+		cmd, log := exec.CommandContext(ctx, bin[name], args...), filepath.Join(dir, name+".log")
+		cmd.Dir = dir
+		p, err := child.Start(cmd, child.Options{Log: log})
 		if err != nil {
 			return err
 		}
-		defer log.Close()
-		cmd := exec.CommandContext(ctx, bin[name], args...)
-		cmd.Dir, cmd.Stdout, cmd.Stderr = dir, log, log
-		if err := cmd.Start(); err != nil {
-			return err
-		}
 		wg.Go(func() {
-			if err := cmd.Wait(); ctx.Err() == nil {
-				fmt.Printf("%s has ended: %v; its log is %s\n", name, err, log.Name())
+			if err := p.Wait(); ctx.Err() == nil {
+				fmt.Printf("%s has ended: %v; its log is %s\n", name, err, log)
 			}
 		})
 		return nil
@@ -112,7 +111,7 @@ func startControl(ctx context.Context, wg *sync.WaitGroup, bin map[string]string
 		"--etcd-servers", store,
 		"--cert-dir", filepath.Dir(cert),
 		"--bind-address", "127.0.0.1",
-		"--advertise-address", bridgeAddr,
+		"--advertise-address", netns.BridgeAddr,
 		"--service-cluster-ip-range", "10.96.0.0/16",
 		"--token-auth-file", tokens,
 		"--authorization-mode", "RBAC",

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/chubbygo/chubby/bench/internal/netns"
 )
 
 // This file is a DNS server for the pods of headless Services. It finds their addresses in the
@@ -17,7 +19,7 @@ import (
 const (
 	domain = "svc.cluster.local"
 	// resolvConf is what the kubelet gives to pods of the namespace default.
-	resolvConf = "nameserver " + bridgeAddr + "\n" +
+	resolvConf = "nameserver " + netns.BridgeAddr + "\n" +
 		"search default." + domain + " " + domain + " cluster.local\n" +
 		"options ndots:5\n"
 )

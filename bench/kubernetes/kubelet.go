@@ -3,23 +3,23 @@
 package main
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"io"
 	"iter"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/chubbygo/chubby/bench/internal/child"
 )
 
 // kubelet stands in for the kubelets of all nodes. It starts a process for each scheduled pod,
@@ -121,7 +121,7 @@ type pod struct {
 	object  podObject
 	sandbox *sandbox
 	env     []string
-	process atomic.Pointer[os.Process] // the process of the last start
+	process atomic.Pointer[child.Process] // the process of the last start
 
 	deleteOnce   sync.Once
 	deleted      chan struct{} // closed by kubelet.syncPods, after it has set graceSeconds
@@ -134,7 +134,7 @@ func (p *pod) run(ctx context.Context, n int) {
 	name := p.object.Metadata.Name
 	err := p.prepareSandbox(ctx, n)
 	if p.sandbox != nil {
-		defer p.sandbox.close()
+		defer p.sandbox.Close()
 	}
 	if err == nil {
 		err = p.supervise(ctx)
@@ -158,7 +158,7 @@ func (p *pod) run(ctx context.Context, n int) {
 func (p *pod) supervise(ctx context.Context) error {
 	name, pause := p.object.Metadata.Name, 10*time.Second
 	for restarts := 0; ; restarts++ {
-		cmd, exited, err := p.startProcess(restarts)
+		process, err := p.startProcess(restarts)
 		if err != nil {
 			return err
 		}
@@ -172,25 +172,24 @@ func (p *pod) supervise(ctx context.Context) error {
 		}
 		over := false
 		select {
-		case <-exited:
+		case <-process.Done:
 		case <-crash:
-			_ = cmd.Process.Kill()
-			<-exited
+			process.Kill()
 		case why := <-sick:
 			fmt.Printf("%s is restarted: %s\n", name, why)
-			p.terminate(ctx, cmd, exited, p.object.Spec.TerminationGracePeriodSeconds)
+			p.terminate(ctx, process, p.object.Spec.TerminationGracePeriodSeconds)
 		case <-p.deleted:
 			over = true
-			p.terminate(ctx, cmd, exited, p.graceSeconds)
+			p.terminate(ctx, process, p.graceSeconds)
 		case <-ctx.Done():
-			p.terminate(ctx, cmd, exited, 0)
+			p.terminate(ctx, process, 0)
 		}
 		stop()
 		wg.Wait()
 		if over || ctx.Err() != nil {
 			return nil
 		}
-		fmt.Printf("%s has ended: %v\n", name, cmd.ProcessState)
+		fmt.Printf("%s has ended: %v\n", name, process.Cmd.ProcessState)
 		p.reportStatus(ctx, restarts, false, false)
 		if restarts == 0 {
 			continue // the first restart comes at once
@@ -208,19 +207,19 @@ func (p *pod) supervise(ctx context.Context) error {
 
 // terminate sends SIGTERM to the program after its preStop hook, and kills it after the grace period
 // or when ctx ends.
-func (p *pod) terminate(ctx context.Context, cmd *exec.Cmd, exited chan struct{}, seconds int) {
+func (p *pod) terminate(ctx context.Context, process *child.Process, seconds int) {
 	if hooks := p.object.Spec.Containers[0].Lifecycle; hooks != nil {
 		sleep := min(hooks.PreStop.Sleep.Seconds, seconds)
 		seconds -= sleep
 		select {
 		case <-time.After(time.Duration(sleep) * time.Second):
-		case <-exited:
+		case <-process.Done:
 		case <-ctx.Done():
 		}
 	}
-	_ = cmd.Process.Signal(syscall.SIGTERM)
+	_ = process.Signal(syscall.SIGTERM)
 	select {
-	case <-exited:
+	case <-process.Done:
 		return
 	case <-time.After(time.Duration(seconds) * time.Second):
 		if ctx.Err() == nil {
@@ -228,8 +227,7 @@ func (p *pod) terminate(ctx context.Context, cmd *exec.Cmd, exited chan struct{}
 		}
 	case <-ctx.Done():
 	}
-	_ = cmd.Process.Kill()
-	<-exited
+	process.Kill()
 }
 
 // prepareSandbox makes the pod's sandbox, with its volumes and variables.
@@ -252,7 +250,7 @@ func (p *pod) prepareSandbox(ctx context.Context, n int) (err error) {
 		full = host + "." + o.Spec.Subdomain + ".default." + domain + "\t" + host
 	}
 	if err := errors.Join(p.sandbox.writeFile("/etc/resolv.conf", resolvConf),
-		p.sandbox.writeFile("/etc/hosts", "127.0.0.1\tlocalhost\n"+p.sandbox.addr+"\t"+full+"\n")); err != nil {
+		p.sandbox.writeFile("/etc/hosts", "127.0.0.1\tlocalhost\n"+p.sandbox.Addr+"\t"+full+"\n")); err != nil {
 		return err
 	}
 	for _, m := range c.VolumeMounts {
@@ -282,7 +280,7 @@ func (p *pod) prepareSandbox(ctx context.Context, n int) (err error) {
 			case "metadata.labels['topology.kubernetes.io/zone']":
 				value = o.Metadata.Labels["topology.kubernetes.io/zone"]
 			case "status.podIP":
-				value = p.sandbox.addr
+				value = p.sandbox.Addr
 			default:
 				return fmt.Errorf("%s comes from %s, which this program does not know", v.Name, field)
 			}
@@ -347,67 +345,46 @@ func (p *pod) prepareVolume(ctx context.Context, name string) (string, error) {
 
 // startProcess starts the pod's program. Its standard error goes into a log file, and its reports
 // of leadership go to kubelet.periods.
-func (p *pod) startProcess(restarts int) (cmd *exec.Cmd, exited chan struct{}, err error) {
+func (p *pod) startProcess(restarts int) (*child.Process, error) {
 	c, name := p.object.Spec.Containers[0], p.object.Metadata.Name
 	words := append([]string{p.kubelet.entry}, c.Args...)
 	if len(c.Command) > 0 {
 		words = append(append([]string{}, c.Command...), c.Args...)
 	}
-	cmd = p.newCommand(words)
-	logName := fmt.Sprintf("%s.%s.%d.log", name, p.object.Metadata.UID[:8], restarts)
-	log, err := os.Create(filepath.Join(p.kubelet.dir, logName))
-	if err != nil {
-		return nil, nil, err
-	}
-	r, w, err := os.Pipe()
-	if err != nil {
-		return nil, nil, err
-	}
-	cmd.Stdout, cmd.Stderr = w, log
-	err = p.sandbox.startCommand(cmd, p.object.Spec.SecurityContext)
-	log.Close()
-	w.Close()
-	if err != nil {
-		r.Close()
-		return nil, nil, err
-	}
-	p.process.Store(cmd.Process)
-	exited = make(chan struct{})
-	p.kubelet.wg.Go(func() {
-		defer close(exited)
-		for lines := bufio.NewScanner(r); lines.Scan(); {
-			p.kubelet.periods.recordLine(name, lines.Text())
-		}
-		r.Close()
-		_ = cmd.Wait()
-		p.kubelet.periods.recordExit(name)
+	process, err := child.Start(p.newCommand(words), child.Options{
+		Log:    filepath.Join(p.kubelet.dir, fmt.Sprintf("%s.%s.%d.log", name, p.object.Metadata.UID[:8], restarts)),
+		Enter:  p.sandbox.enter,
+		OnLine: func(line string) { p.kubelet.periods.recordLine(name, line) },
+		OnExit: func(error) { p.kubelet.periods.recordExit(name) },
 	})
-	return cmd, exited, nil
+	if err == nil {
+		p.process.Store(process)
+	}
+	return process, err
 }
 
-// newCommand returns a command that runs a program of the image with the pod's variables.
+// newCommand returns a command that runs a program of the image with the pod's variables, root
+// directory and user.
 func (p *pod) newCommand(words []string) *exec.Cmd {
+	as := p.object.Spec.SecurityContext
 	return &exec.Cmd{
 		Path: words[0],
 		Args: words,
 		Env:  append([]string{"PATH=/bin", "HOSTNAME=" + p.object.Metadata.Name}, p.env...),
+		Dir:  "/",
+		SysProcAttr: &syscall.SysProcAttr{Chroot: p.sandbox.root, Credential: &syscall.Credential{
+			Uid: as.RunAsUser, Gid: as.RunAsGroup, Groups: []uint32{as.FSGroup},
+		}},
 	}
 }
 
 // exec runs a program in the pod and returns its output, as kubectl exec does.
 func (p *pod) exec(words ...string) (string, error) {
-	cmd := p.newCommand(words)
-	var out, complaint bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &complaint
-	err := p.sandbox.startCommand(cmd, p.object.Spec.SecurityContext)
-	if err == nil {
-		err = cmd.Wait()
-	}
+	out, err := child.Output(p.newCommand(words), p.sandbox.enter)
 	if err != nil {
-		return "", fmt.Errorf("%s: %s: %w: %s",
-			p.object.Metadata.Name, strings.Join(words, " "), err, strings.TrimSpace(complaint.String()))
+		err = fmt.Errorf("%s: %w", p.object.Metadata.Name, err)
 	}
-	return out.String(), nil
+	return out, err
 }
 
 // runProbes probes the program as the manifest says, and reports the results, until ctx ends. If
@@ -458,7 +435,7 @@ func (p *pod) probeResults(ctx context.Context, b *probe) iter.Seq2[int, int] {
 				port = fmt.Sprint(named.ContainerPort)
 			}
 		}
-		url := "http://" + p.sandbox.addr + ":" + port + b.HTTPGet.Path
+		url := "http://" + p.sandbox.Addr + ":" + port + b.HTTPGet.Path
 		wait := time.Duration(b.InitialDelaySeconds) * time.Second
 		for successes, failures := 0, 0; ; wait = time.Duration(b.PeriodSeconds) * time.Second {
 			select {
@@ -466,7 +443,7 @@ func (p *pod) probeResults(ctx context.Context, b *probe) iter.Seq2[int, int] {
 			case <-ctx.Done():
 				return
 			}
-			if err := probeHTTP(ctx, url, time.Duration(b.TimeoutSeconds)*time.Second); ctx.Err() != nil {
+			if _, err := getPage(ctx, url, time.Duration(b.TimeoutSeconds)*time.Second); ctx.Err() != nil {
 				return
 			} else if err == nil {
 				successes, failures = successes+1, 0
@@ -480,24 +457,24 @@ func (p *pod) probeResults(ctx context.Context, b *probe) iter.Seq2[int, int] {
 	}
 }
 
-// probeHTTP requests a page as a probe does.
-func probeHTTP(ctx context.Context, url string, timeout time.Duration) error {
+// getPage requests a page over a new connection, as a probe does.
+func getPage(ctx context.Context, url string, timeout time.Duration) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	q, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	q.Close = true
 	r, err := http.DefaultClient.Do(q)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer r.Body.Close()
 	if r.StatusCode >= 400 {
-		return errors.New(r.Status)
+		return nil, errors.New(r.Status)
 	}
-	return nil
+	return io.ReadAll(r.Body)
 }
 
 // reportStatus sends the pod's state to the API server.
@@ -509,8 +486,8 @@ func (p *pod) reportStatus(ctx context.Context, restarts int, started, ready boo
 		"metadata": map[string]string{"uid": p.object.Metadata.UID}, // so that no later pod with this name is changed
 		"status": map[string]any{
 			"phase":     "Running",
-			"podIP":     p.sandbox.addr,
-			"podIPs":    []any{map[string]string{"ip": p.sandbox.addr}},
+			"podIP":     p.sandbox.Addr,
+			"podIPs":    []any{map[string]string{"ip": p.sandbox.Addr}},
 			"startTime": now,
 			"conditions": []condition{
 				{Type: "Initialized", Status: "True", LastTransitionTime: now},

@@ -19,12 +19,12 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/chubbygo/chubby/bench/internal/child"
+	"github.com/chubbygo/chubby/bench/internal/netns"
 )
 
 // insideName is the name under which this program runs in its own namespaces.
@@ -135,15 +135,9 @@ func runOutside(ctx context.Context) error {
 		}
 	}
 	cmd := exec.CommandContext(ctx, filepath.Join(dir, insideName), os.Args[1:]...)
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = os.Stdout, os.Stderr, netns.Isolated()
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	runtime.LockOSThread() // Pdeathsig is sent when the thread that started the process ends
-	defer runtime.UnlockOSThread()
-	cmd.SysProcAttr = &syscall.SysProcAttr{
-		Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWPID | syscall.CLONE_NEWNET | syscall.CLONE_NEWUTS,
-		Pdeathsig:  syscall.SIGKILL,
-	}
-	err = cmd.Run()
+	err = child.Run(cmd, child.Options{})
 	keep = keep || err != nil
 	return err
 }
@@ -154,11 +148,7 @@ func runInside(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// Nothing that is mounted from here on is seen outside.
-	if err := unix.Mount("", "/", "", unix.MS_PRIVATE|unix.MS_REC, ""); err != nil {
-		return err
-	}
-	if err := unix.Mount("proc", "/proc", "proc", 0, ""); err != nil {
+	if err := netns.BecomeRouter(); err != nil {
 		return err
 	}
 	self, err := filepath.Abs(os.Args[0])
@@ -169,7 +159,7 @@ func runInside(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := newBridge(); err != nil {
+	if err := netns.AddBridge(); err != nil {
 		return err
 	}
 	c := &cluster{dir: filepath.Dir(self), replicas: o.replicas}

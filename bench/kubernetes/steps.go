@@ -17,6 +17,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chubbygo/chubby/bench/internal/netns"
 	"github.com/chubbygo/chubby/internal/config/credential"
 )
 
@@ -70,7 +71,7 @@ func (c *cluster) prepareCluster(ctx context.Context, cache time.Duration) error
 	if err := c.cordon(ctx, workerMachine, true); err != nil {
 		return err
 	}
-	conn, err := net.ListenPacket("udp", bridgeAddr+":53")
+	conn, err := net.ListenPacket("udp", netns.BridgeAddr+":53")
 	if err != nil {
 		return err
 	}
@@ -314,7 +315,7 @@ func (c *cluster) killPod(ctx context.Context) error {
 		return err
 	}
 	killed := pods[0]
-	if err := c.kubelet.findPod(killed.Metadata.UID).process.Load().Kill(); err != nil {
+	if err := c.kubelet.findPod(killed.Metadata.UID).process.Load().Signal(os.Kill); err != nil {
 		return err
 	}
 	if err := await(ctx, "the restart of "+killed.Metadata.Name, func() error {

@@ -6,6 +6,8 @@ import (
 	"log"
 	"syscall"
 	"time"
+
+	"github.com/chubbygo/chubby/bench/internal/netns"
 )
 
 // outageTime is how long the faults "outage" and "unreachable" last.
@@ -57,13 +59,13 @@ func (r *run) killHolder() { r.holder.stop(syscall.SIGKILL) }
 
 // powerOffHolder takes A's link down before it kills A, so that A's kernel can tell nobody.
 func (r *run) powerOffHolder() {
-	r.machines[holderHost].execute("ip", "link", "set", "eth0", "down")
+	check(r.machines[holderHost].IP("link set eth0 down"))
 	r.faultAt = now()
 	r.killHolder()
 }
 
 func (r *run) cutOffHolder() {
-	partition([]string{holderHost}, []string{subnet})
+	partition([]string{holderHost}, []string{netns.Subnet})
 	r.faultAt = now()
 }
 
@@ -101,7 +103,7 @@ func (r *run) restartServers(signal syscall.Signal, downtime time.Duration) {
 		s.signal(signal)
 	}
 	for _, s := range r.servers {
-		<-s.exited
+		<-s.Done
 	}
 	time.Sleep(downtime)
 	r.startServers()

@@ -25,8 +25,10 @@ import (
 	"regexp"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
+
+	"github.com/chubbygo/chubby/bench/internal/child"
+	"github.com/chubbygo/chubby/bench/internal/netns"
 )
 
 // The roles in which the program starts itself.
@@ -115,7 +117,7 @@ func checkPrerequisites(jobs []job) error {
 	if os.Geteuid() != 0 {
 		return errors.New("only root can create the network namespaces")
 	}
-	for _, program := range []string{"unshare", "nsenter", "ip", "nft"} {
+	for _, program := range []string{"ip", "nft"} {
 		if _, err := exec.LookPath(program); err != nil {
 			return err
 		}
@@ -165,13 +167,12 @@ func runIsolated(j job) error {
 		return err
 	}
 	defer os.RemoveAll(filepath.Join(j.Dir, "data"))
-	args := append([]string{"--net", "--ipc", "--pid", "--mount-proc", "--kill-child"}, j.command(roleRun)...)
-	cmd := exec.Command("unshare", args...)
+	cmd := child.Self(j.command(roleRun)[1:]...)
 	cmd.Dir = "/" // PostgreSQL's user must be able to enter the working directory
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = netns.Isolated()
 	var stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = os.Stdout, &stderr
-	if err := cmd.Run(); err != nil {
+	if err := child.Run(cmd, child.Options{}); err != nil {
 		return fmt.Errorf("%w: %s", err, &stderr)
 	}
 	return nil

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/chubbygo/chubby/bench/internal/netns"
 )
 
 // The client library has no signal for a lost lock. So the holder reads from its connection all the
@@ -59,7 +61,7 @@ func preparePostgres(j job) []string {
 	if _, err := os.Stat(filepath.Join(j.dataDir(), "PG_VERSION")); err != nil {
 		execute("chown", "postgres:", j.dataDir())
 		execute(asPostgres("initdb", "--no-sync", "--auth=trust", j.dataDir())...)
-		rule := "host all all " + subnet + " trust\n"
+		rule := "host all all " + netns.Subnet + " trust\n"
 		check(os.WriteFile(filepath.Join(j.dataDir(), "pg_hba.conf"), []byte(rule), 0o600))
 	}
 	return asPostgres("postgres", "-D", j.dataDir(), "-h", j.Host, "-k", "")

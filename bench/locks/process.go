@@ -3,19 +3,20 @@
 package main
 
 import (
-	"bufio"
 	"fmt"
 	"os"
 	"os/exec"
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/chubbygo/chubby/bench/internal/child"
+	"github.com/chubbygo/chubby/bench/internal/netns"
 )
 
 // process is a program that a run has started, with all its children.
 type process struct {
-	cmd    *exec.Cmd
-	exited chan struct{} // closed when the process has exited
+	*child.Process
 
 	mu     sync.Mutex
 	events map[string]*event // the events that the process has printed, by name
@@ -27,26 +28,22 @@ type event struct {
 	token uint64
 }
 
-// startProcess starts a program, and appends its output to the file at logPath.
-func startProcess(args []string, logPath string) *process {
+// startProcess starts a program on a machine, and appends its output to the file at logPath.
+func startProcess(m *netns.Machine, args []string, logPath string) *process {
 	logFile := must(os.OpenFile(logPath, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644))
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Stderr = logFile
 	// In a PID namespace of its own, the children of the process end with it.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
-	lines := bufio.NewScanner(must(cmd.StdoutPipe()))
-	check(cmd.Start())
-
-	p := &process{cmd: cmd, exited: make(chan struct{}), events: make(map[string]*event)}
-	go func() {
-		defer close(p.exited)
-		defer logFile.Close()
-		for lines.Scan() {
-			fmt.Fprintln(logFile, lines.Text())
-			p.recordEvent(lines.Text())
-		}
-		_ = cmd.Wait() // most processes are killed
-	}()
+	p := &process{events: make(map[string]*event)}
+	p.Process = must(child.Start(cmd, child.Options{
+		Enter: m.Enter,
+		OnLine: func(line string) {
+			fmt.Fprintln(logFile, line)
+			p.recordEvent(line)
+		},
+		OnExit: func(error) { logFile.Close() },
+	}))
 	return p
 }
 
@@ -74,17 +71,17 @@ func (p *process) wasGranted() bool { return p.event(eventGranted) != nil }
 // isDone reports whether the process has exited or has lost its lock.
 func (p *process) isDone() bool {
 	select {
-	case <-p.exited:
+	case <-p.Done:
 		return true
 	default:
 		return p.event(eventLost) != nil
 	}
 }
 
-func (p *process) signal(s syscall.Signal) { check(p.cmd.Process.Signal(s)) }
+func (p *process) signal(s syscall.Signal) { check(p.Signal(s)) }
 
 // stop sends a signal, and waits until the process has exited.
 func (p *process) stop(s syscall.Signal) {
 	p.signal(s)
-	<-p.exited
+	<-p.Done
 }

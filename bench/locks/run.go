@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"time"
+
+	"github.com/chubbygo/chubby/bench/internal/netns"
 )
 
 const (
@@ -23,8 +25,8 @@ type run struct {
 	job
 	system   system
 	fault    fault
-	machines map[string]machine // by IP address
-	proxy    *proxy             // nil unless the fault is proxied
+	machines map[string]*netns.Machine // by IP address
+	proxy    *proxy                    // nil unless the fault is proxied
 
 	servers []*process // in the order of job.Servers
 	holder  *process   // A
@@ -36,14 +38,12 @@ type run struct {
 
 // runOnce performs a run, and prints its result.
 func runOnce(j job) {
-	if os.Getpid() != 1 {
-		log.Fatal("a run changes the network, so only the program itself starts one, in new namespaces")
-	}
+	check(netns.BecomeRouter())
 	r := &run{
 		job:      j,
 		system:   systemNamed(j.System),
 		fault:    faultNamed(j.Fault),
-		machines: make(map[string]machine),
+		machines: make(map[string]*netns.Machine),
 	}
 	r.createMachines()
 	r.startServers()
@@ -53,19 +53,19 @@ func runOnce(j job) {
 	check(json.NewEncoder(os.Stdout).Encode(r.observe()))
 }
 
-// createMachines makes this namespace a router, and connects A, B and each server to it.
+// createMachines connects A, B and each server to the router.
 func (r *run) createMachines() {
 	count := r.system.servers
 	if r.fault.killsLeader && r.system.findLeader != nil {
 		count = 3
 	}
-	for i := range count {
-		r.Servers = append(r.Servers, serverHost(i))
-	}
 	check(syscall.Mount("shm", "/dev/shm", "tmpfs", 0, "")) // a killed PostgreSQL leaves files there
-	check(os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0))
-	for _, host := range append([]string{holderHost, waiterHost}, r.Servers...) {
-		r.machines[host] = newMachine(host)
+	for n := 1; n <= 2+count; n++ {
+		m := must(netns.NewRouted(n))
+		r.machines[m.Addr] = m
+		if m.Addr != holderHost && m.Addr != waiterHost {
+			r.Servers = append(r.Servers, m.Addr)
+		}
 	}
 	if r.fault.proxied {
 		r.proxy = startProxy()
@@ -103,7 +103,7 @@ func (r *run) startOn(host string, command func(job) []string) *process {
 	j := r.job
 	j.Host = host
 	check(os.MkdirAll(j.dataDir(), 0o755))
-	return startProcess(r.machines[host].command(command(j)...), filepath.Join(j.Dir, host+".log"))
+	return startProcess(r.machines[host], command(j), filepath.Join(j.Dir, host+".log"))
 }
 
 // observe watches A and B after the fault.

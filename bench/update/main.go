@@ -19,7 +19,6 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
@@ -29,7 +28,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"slices"
@@ -37,6 +35,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/chubbygo/chubby/bench/internal/child"
 )
 
 const (
@@ -75,7 +75,7 @@ func exitOnError(err error) {
 type service struct {
 	dir, port string
 	started   int            // the number of replicas started so far
-	wg        sync.WaitGroup // the goroutines that read the replicas' output and wait for their end
+	wg        sync.WaitGroup // the goroutines that wait for stopped replicas to exit
 
 	mu          sync.Mutex
 	running     []*replica // the replicas whose addresses the service's name resolves to
@@ -85,11 +85,10 @@ type service struct {
 
 // replica is one process.
 type replica struct {
+	*child.Process
 	host   string
-	cmd    *exec.Cmd
 	killed bool
 	ready  chan struct{} // closed when the replica has its vote
-	ended  chan error    // receives the result of the process's Wait; capacity 1
 }
 
 func run(ctx context.Context, updates int, kill, verbose bool, out io.Writer) (err error) {
@@ -100,7 +99,7 @@ func run(ctx context.Context, updates int, kill, verbose bool, out io.Writer) (e
 	s := &service{dir: dir}
 	defer func() {
 		for _, r := range s.runningReplicas() {
-			r.cmd.Process.Kill()
+			r.Kill()
 		}
 		s.wg.Wait()
 		if err == nil {
@@ -188,66 +187,43 @@ func (s *service) writeNameFile() error {
 }
 
 // startReplica starts a replica, and adds its address to the service's name.
-func (s *service) startReplica() (*replica, error) {
-	self, err := os.Executable()
+func (s *service) startReplica() (_ *replica, err error) {
+	r := &replica{host: hostAddress(s.started), ready: make(chan struct{})}
+	cmd := child.Self(replicaArgument, net.JoinHostPort(r.host, s.port))
+	cmd.Dir = s.dir
+	r.Process, err = child.Start(cmd, child.Options{
+		Log:    filepath.Join(s.dir, fmt.Sprintf("%d.log", s.started)),
+		OnLine: func(line string) { s.recordMessage(r, line) },
+	})
 	if err != nil {
 		return nil, err
 	}
-	r := &replica{host: hostAddress(s.started), ready: make(chan struct{}), ended: make(chan error, 1)}
-	log, err := os.Create(filepath.Join(s.dir, fmt.Sprintf("%d.log", s.started)))
-	if err != nil {
-		return nil, err
-	}
-	defer log.Close() // the process has its own descriptor
 	s.started++
-	r.cmd = exec.Command(self, replicaArgument, net.JoinHostPort(r.host, s.port))
-	r.cmd.Dir, r.cmd.Stderr = s.dir, log
-	if _, err := r.cmd.StdinPipe(); err != nil { // the replica exits when the driver's end of this pipe closes
-		return nil, err
-	}
-	stdout, err := r.cmd.StdoutPipe()
-	if err != nil {
-		return nil, err
-	}
-	if err := r.cmd.Start(); err != nil {
-		return nil, err
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running = append(s.running, r)
-	s.wg.Go(func() {
-		s.readMessages(r, stdout)
-		r.ended <- r.cmd.Wait()
-	})
 	return r, s.writeNameFile()
 }
 
-// readMessages records a replica's messages, which say that it is ready or that it leads.
-func (s *service) readMessages(r *replica, from io.Reader) {
-	ready := false
-	for lines := bufio.NewScanner(from); lines.Scan(); {
-		var l message
-		if json.Unmarshal(lines.Bytes(), &l) != nil {
-			return // the process ended in the middle of a line
-		}
-		if l.Lead == "" {
-			if !ready {
-				close(r.ready)
-			}
-			ready = true
-			continue
-		}
-		s.mu.Lock()
-		i := slices.IndexFunc(s.leaderships, func(t leadership) bool {
-			return t.sequencer == l.Lead && t.replica == r
-		})
-		if i < 0 {
-			i = len(s.leaderships)
-			s.leaderships = append(s.leaderships, leadership{sequencer: l.Lead, replica: r, first: l.At})
-		}
-		s.leaderships[i].last = l.At
-		s.mu.Unlock()
+// recordMessage records that a replica is ready, or that it leads.
+func (s *service) recordMessage(r *replica, line string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var m message
+	if err := json.Unmarshal([]byte(line), &m); err != nil {
+		s.errs = append(s.errs, fmt.Errorf("the replica at %s printed %q: %w", r.host, line, err))
+		return
 	}
+	if m.Lead == "" {
+		close(r.ready) // a replica sends this message once
+		return
+	}
+	i := slices.IndexFunc(s.leaderships, func(t leadership) bool { return t.sequencer == m.Lead && t.replica == r })
+	if i < 0 {
+		i = len(s.leaderships)
+		s.leaderships = append(s.leaderships, leadership{sequencer: m.Lead, replica: r, first: m.At})
+	}
+	s.leaderships[i].last = m.At
 }
 
 func (r *replica) awaitReady(ctx context.Context) error {
@@ -256,8 +232,8 @@ func (r *replica) awaitReady(ctx context.Context) error {
 	select {
 	case <-r.ready:
 		return nil
-	case err := <-r.ended:
-		return fmt.Errorf("the replica at %s ended: %v", r.host, err)
+	case <-r.Done:
+		return fmt.Errorf("the replica at %s ended: %v", r.host, r.Wait())
 	case <-t.C:
 		return fmt.Errorf("the replica at %s is not ready after %v", r.host, readyTimeout)
 	case <-ctx.Done():
@@ -275,13 +251,11 @@ func (s *service) stopReplica(r *replica, kill bool) error {
 	if kill {
 		sig = os.Kill
 	}
-	if err := r.cmd.Process.Signal(sig); err != nil {
+	if err := r.Signal(sig); err != nil {
 		return fmt.Errorf("the replica at %s: %w", r.host, err)
 	}
 	s.wg.Go(func() {
-		killTimer := time.AfterFunc(closeTimeout, func() { r.cmd.Process.Kill() })
-		defer killTimer.Stop()
-		err := <-r.ended
+		err := r.WaitOrKill(closeTimeout)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.running = slices.DeleteFunc(s.running, func(other *replica) bool { return other == r })

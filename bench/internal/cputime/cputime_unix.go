@@ -1,14 +1,15 @@
 //go:build unix
 
-package bench
+// Package cputime reads the processor time of the current process.
+package cputime
 
 import (
 	"syscall"
 	"time"
 )
 
-// cpuTime is what this process has used of all processors.
-func cpuTime() time.Duration {
+// Used returns the processor time that this process has used, in user and kernel mode.
+func Used() time.Duration {
 	var r syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &r); err != nil {
 		return 0
