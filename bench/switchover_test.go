@@ -18,8 +18,8 @@ import (
 	"github.com/chubbygo/chubby/chubbyhttp"
 )
 
-// BenchmarkSwitchover moves the leader of three replicas round, while callers post to all of them
-// without a pause. Each request makes a fenced write, and none may fail.
+// BenchmarkSwitchover passes the leadership from replica to replica, while callers keep sending
+// HTTP requests to all three. Each request makes a fenced write, and none may fail.
 func BenchmarkSwitchover(b *testing.B) {
 	for _, disks := range []bool{true, false} {
 		for _, callers := range []int{0, 8} {

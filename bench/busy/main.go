@@ -2,8 +2,8 @@
 //
 // It starts three processes on loopback. Each has a node that campaigns and writes, and serves HTTP
 // requests that compute for 4 ms. Then it keeps requests in flight to all three. The elected process
-// must lead on, and every node must get writes through. At last the elected process is killed, and
-// another must lead within 30 s, under the same load.
+// must stay leader, and writes must succeed on every node. Finally the elected process is killed, and
+// another process must become leader within 30 s, under the same load.
 package main
 
 import (
@@ -26,7 +26,7 @@ import (
 
 const (
 	members   = 3
-	nextLimit = 30 * time.Second // for the first leader, and for the one after the kill
+	nextLimit = 30 * time.Second // how long an election may take, at the start and after the kill
 )
 
 var (
@@ -72,7 +72,7 @@ type cell struct {
 
 	urls    [members]string
 	leader  int // the process that began to lead last; -1 if none has
-	stops   int // how often a process had to stop leading, or ended
+	stops   int // how often a process lost the leadership or exited
 	writes  [members]int
 	slowest [members]string // the last report of slow answers
 }
@@ -103,7 +103,7 @@ func runOnce() error {
 		}
 	}
 	c.follow(*length/2, func() bool { return c.stops > 0 })
-	c.writes = [members]int{} // Those of the first half may be from before the load.
+	c.writes = [members]int{} // Writes counted so far may have begun before the load.
 	c.follow(*length/2, func() bool { return c.stops > 0 })
 	mean := time.Duration(waited.Load() / max(served.Load(), 1)).Round(time.Millisecond)
 	log.Printf("%d requests in %v each; writes in the second half %v; slow answers %q", served.Load(), mean, c.writes, c.slowest)
@@ -127,7 +127,7 @@ func runOnce() error {
 	return nil
 }
 
-// start starts the processes. They end with ctx.
+// start starts the processes. They are killed when ctx is canceled.
 func (c *cell) start(ctx context.Context, dir string, background *sync.WaitGroup) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -166,7 +166,7 @@ func (c *cell) start(ctx context.Context, dir string, background *sync.WaitGroup
 	return nil
 }
 
-// follow takes in the members' events until done, and reports whether that was within d.
+// follow records the members' events until done returns true. It returns false if d passes first.
 func (c *cell) follow(d time.Duration, done func() bool) bool {
 	for end := time.After(d); !done(); {
 		select {

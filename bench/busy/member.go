@@ -28,7 +28,8 @@ const (
 
 const requestTime = 4 * time.Millisecond
 
-// compute keeps a processor busy for d by the clock, so that a faster machine gets no less load.
+// compute keeps a processor busy for d of wall-clock time, so that a faster machine gets the same
+// load.
 func compute(d time.Duration) {
 	var block [1024]byte
 	for began := time.Now(); time.Since(began) < d; {

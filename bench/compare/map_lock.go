@@ -8,7 +8,7 @@ import (
 
 // lockTable is the leader's part of a lock on a replicated map: locking sets a key if it is absent,
 // and unlocking deletes the key. Waiters queue in the leader's memory, so they add nothing to the
-// log and do not starve. The lock has no session and no sequencer.
+// log and do not starve. The lock has no session and no fencing token.
 type lockTable struct {
 	propose func(ctx context.Context, c command) (applied bool, err error)
 

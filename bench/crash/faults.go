@@ -19,12 +19,12 @@ import (
 	"github.com/chubbygo/chubby/bench/internal/netns"
 )
 
-// A fault is something that happens to a holder that lives.
+// A fault disturbs a lock holder without killing it.
 type fault struct {
 	name      string
 	needs     string // the program that the fault needs, or ""
 	sandboxed bool   // the holder runs in gVisor
-	trouble   string // why the holder is not covered; "" if it is covered
+	trouble   string // why the holder cannot have crash detection; "" if it can
 
 	// prepare runs before any worker starts. It returns the function that injects the fault.
 	prepare func(l *lab, m *netns.Machine) (inject func(holder *process) (undo func()))
@@ -71,14 +71,15 @@ func injectFault(l *lab, f fault, dialled bool) string {
 	if f.trouble == "" {
 		holder.awaitLifelines()
 	} else {
-		// If the holder wrongly says that it is covered, the fault shows what comes of that.
+		// If the holder wrongly reports crash detection, continue, so that the fault shows the
+		// harm.
 		await("the holder to say: "+f.trouble, func() bool {
 			s := holder.query(orderStatus).Crash
 			return s.Covered || strings.Contains(s.Trouble, f.trouble)
 		})
 	}
 
-	watch := 16 * time.Second // past the lease
+	watch := 16 * time.Second // longer than the lease
 	if *short {
 		watch = 3 * time.Second
 	}
@@ -113,7 +114,7 @@ func injectFault(l *lab, f fault, dialled bool) string {
 	if !kept {
 		return text
 	}
-	// The fault has not simply ended the lifelines for good: a real death is still proved.
+	// Check that the fault has not turned crash detection off: a real crash must still be detected.
 	killed := time.Now()
 	holder.signal(syscall.SIGKILL)
 	took := l.nextLeader().since.Sub(killed).Round(time.Millisecond)
@@ -149,7 +150,7 @@ func closeDescriptors(*lab, *netns.Machine) func(*process) func() {
 	}
 }
 
-// destroySockets has the holder's own kernel abort its connections.
+// destroySockets makes the kernel of the holder's machine abort the holder's connections.
 func destroySockets(_ *lab, m *netns.Machine) func(*process) func() {
 	return func(*process) func() {
 		if _, err := child.Output(exec.Command("ss", "-K", "-t", "dport", "=", port), m.Enter); err != nil {
@@ -170,8 +171,8 @@ func forgeSegments(l *lab, m *netns.Machine) func(*process) func() {
 	}
 }
 
-// forgeBehindNAT simulates a NAT that drops its connections, and sends FINs and resets in the
-// holder's name.
+// forgeBehindNAT simulates a NAT that drops its connections, and sends FINs and resets that appear
+// to come from the holder.
 func forgeBehindNAT(l *lab, m *netns.Machine) func(*process) func() {
 	rules := `add table ip nat; add chain ip nat out { type nat hook postrouting priority 100; }
 		add rule ip nat out ip saddr ` + m.Addr + " masquerade"
@@ -230,7 +231,8 @@ func (l *lab) chooseSandboxNetwork() (err error) {
 	for _, network := range []string{"sandbox", "host"} {
 		l.sandboxNetwork = network
 		var out strings.Builder
-		// The trial runs this program, which needs more of gVisor than a small one does.
+		// Test with this program, because gVisor may be able to run a small program but not this
+		// one.
 		cmd := l.sandboxCommand("y", []string{must(os.Executable()), "-h"})
 		cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &out, &out, time.Second
 		var p *child.Process

@@ -108,7 +108,7 @@ func (f *forger) forge(host string) (signed int) {
 				check(unix.Sendto(out, buildPacket(key, at, flags, options), 0, to))
 			}
 		}
-		time.Sleep(300 * time.Millisecond) // a reset right behind a FIN would hide that the FIN was believed
+		time.Sleep(300 * time.Millisecond) // an immediate reset would hide that the member accepted the FIN
 	}
 	for _, at := range flows {
 		if at.signed {
@@ -137,7 +137,7 @@ func buildPacket(key flow, at position, flags byte, options []byte) []byte {
 }
 
 // countDroppedUnsigned returns how many segments the kernel has dropped on two members' machines
-// for lack of a signature. It shows that forgeries came as far as the lifelines.
+// for lack of a signature. A rise shows that the forged segments reached the lifelines.
 func (l *lab) countDroppedUnsigned() (dropped int) {
 	for _, machine := range []string{"b", "c"} {
 		netstat := must(child.Output(exec.Command("cat", "/proc/net/netstat"), l.machines[machine].Enter))

@@ -17,18 +17,19 @@ import (
 )
 
 const (
-	// provedWithin is the longest time that a successor may take after a proved crash. The default
-	// lease frees no lock in less than 9 s. With -short, the machine may be too busy for this
-	// bound.
+	// provedWithin is how soon a successor must lead after a detected crash. An expiring lease
+	// takes at least 9 s, so it cannot meet this limit. With -short the limit does not apply to
+	// kills, because the machine may be too busy.
 	provedWithin = 6 * time.Second
 
-	// minKillsForBounds is the number of kills from which the medians must meet their bounds.
+	// The limits on the medians apply only to runs with at least minKillsForBounds kills.
 	minKillsForBounds = 100
 	medianMax         = 50 * time.Millisecond
-	medianMaxLeader   = 400 * time.Millisecond // if the dead process also led the cell
+	medianMaxLeader   = 400 * time.Millisecond // if the killed process was also the Raft leader
 )
 
-// killElected kills the elected process again and again, in three ways, and starts it anew.
+// killElected repeatedly kills and restarts the elected process. It takes turns between SIGKILL, a
+// panic and the OOM killer, and measures how soon the next process leads.
 func killElected(l *lab, dialled bool) string {
 	members := l.startMembers()
 	candidates := members
@@ -125,9 +126,9 @@ func summarize(times []time.Duration) string {
 		median(times).Round(unit), slices.Max(times).Round(unit), len(times))
 }
 
-// cgroupOf returns the path of a lab's memory cgroup, and its files with their values. With cgroup
-// v1 it lies inside the cgroup of this process. Version 2 allows no limits below a cgroup with
-// processes.
+// cgroupOf returns the path of a lab's memory cgroup, and the control files to write with their
+// values. With cgroup v1 the path lies inside the cgroup of this process. With v2 it lies at the
+// root, because v2 allows no limits below a cgroup that has processes.
 func cgroupOf(dir string) (path string, limits [][2]string) {
 	const limit = "16M"
 	own, _ := os.ReadFile("/proc/self/cgroup")
@@ -170,8 +171,8 @@ func removeCgroup(dir string) {
 	_ = os.Remove(path)
 }
 
-// measureMemory compares what a crowd of dialled clients costs the members, without and with
-// lifelines.
+// measureMemory compares the members' memory for many remote clients without and with
+// ReleaseOnCrash.
 func measureMemory(l *lab) string {
 	const bytesPerClientMax = 20_000
 	var resident [2]int

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	waitTimeout = time.Minute // bounds each wait for something that must happen
+	waitTimeout = time.Minute // how long to wait for an expected event before failing
 	skipped     = "not run: " // begins the output of a case that this machine cannot run
 	probeCase   = "probe"     // the case that only tests whether a lab works on this machine
 	port        = "8900"
@@ -30,15 +30,15 @@ const (
 // The names of the machines that run the members, and of those that run remote clients.
 var memberMachines, clientMachines = []string{"a", "b", "c"}, []string{"x", "y"}
 
-// lab is the router of one case, and the parent of its workers. A failure ends the process, and
-// with it everything in its namespaces.
+// lab is the router of one case, and the parent of its workers. On a failure the process exits, and
+// the kernel removes the workers and the network.
 type lab struct {
 	dir        string
 	machines   map[string]*netns.Machine
 	peers      map[string]string // the address at which each member is dialled
 	board      *board
 	leaders    chan leader // receives a value each time that a worker begins to lead
-	twoLeaders atomic.Bool // a worker believed to lead after its successor had begun
+	twoLeaders atomic.Bool // a worker still acted as leader after its successor had started
 
 	sandboxNetwork string // see chooseSandboxNetwork
 }
@@ -108,7 +108,8 @@ func runLab(name string) {
 	}
 }
 
-// probe fails unless workers can start on the lab's machines, and the kernel supports lifelines.
+// probe fails unless workers can start on the lab's machines, and the kernel supports lifelines:
+// the signed TCP connections from which members detect a crash.
 func (l *lab) probe() {
 	must(child.Output(child.Self("-h"), l.machines["a"].Enter))
 	listener := must(net.Listen("tcp", "127.0.0.1:0"))
@@ -198,8 +199,8 @@ func (l *lab) nextLeader() leader {
 	}
 }
 
-// awaitProvedCrash waits until a member has seen more sessions end as crashed than before. This
-// distinguishes a proof from a lease that ran out, even if the machine is slow.
+// awaitProvedCrash waits until a member counts more crashed sessions than before. Unlike a time
+// limit, this tells crash detection from an expired lease even on a slow machine.
 func (p *process) awaitProvedCrash(before int) {
 	await("the proof of the crash", func() bool { return p.query(orderStatus).Crashed > before })
 }

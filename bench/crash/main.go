@@ -1,11 +1,11 @@
 //go:build linux
 
-// Crash kills holders with ReleaseOnCrash, and injects faults into holders that live. See
-// README.md.
+// Crash tests ReleaseOnCrash. A lock holder that is killed must lose its lock at once, and a holder
+// that is alive must never be taken for dead, whatever the fault. See README.md.
 //
-// The program runs in three roles. As the command, it starts one lab for each case. A lab is the
-// router of a network of its own, and starts workers on the machines behind it. A worker is a
-// member of the cell or a dialled client.
+// The program runs in three roles. The command starts one lab for each test case. A lab is a process
+// that acts as the router of a private network, and starts workers on the machines behind it. A
+// worker is a member of the cell or a remote client.
 package main
 
 import (
@@ -30,7 +30,7 @@ var (
 	work    = flag.String("worker", "", "for the program itself: be a worker with these settings")
 )
 
-// A trial is one case. Its function returns the result as text for people.
+// A trial is one test case. Its function returns the text to print as the result.
 type trial struct {
 	name string
 	run  func(*lab) string
@@ -78,7 +78,8 @@ func main() {
 	}
 }
 
-// whyNoLab returns why no case can run on this machine, or "". It builds a lab to find out.
+// whyNoLab returns why this machine cannot run any case, or "" if it can. It starts a lab to find
+// out.
 func whyNoLab() string {
 	if os.Geteuid() != 0 {
 		return "network namespaces take root"

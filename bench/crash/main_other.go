@@ -1,7 +1,6 @@
 //go:build !linux
 
-// Crash kills holders with ReleaseOnCrash, and injects faults into holders that live. See
-// README.md.
+// Crash tests ReleaseOnCrash with real processes and network faults. See README.md.
 package main
 
 import "fmt"

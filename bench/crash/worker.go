@@ -25,15 +25,15 @@ import (
 // settings are what a lab tells a worker at its start.
 type settings struct {
 	Machine   string
-	Client    bool // the worker is a dialled client instead of a member
+	Client    bool // the worker is a remote client instead of a member
 	Sandboxed bool // the worker runs in gVisor
-	Crowd     int  // the number of additional dialled clients, each with a session
+	Crowd     int  // the number of additional remote clients, each with a session
 	Uncovered bool // the worker runs without ReleaseOnCrash
 	Peers     map[string]string
 	Lab       string // the lab's directory
 }
 
-// Orders are lines on a worker's input.
+// The lab sends these orders to a worker, as lines on its standard input.
 const (
 	orderCampaign = "campaign"
 	orderPanic    = "panic"
@@ -53,13 +53,13 @@ const (
 // report is a line on a worker's output.
 type report struct {
 	Leads int64 // when the worker began to lead, in Unix nanoseconds
-	Two   bool  // the worker believed to lead after a successor had begun
+	Two   bool  // the worker still acted as leader after its successor had started
 
 	Crash      chubby.CrashStatus
-	CellLeader string // the cell leader's ID, if the worker is a member
+	CellLeader string // the Raft leader's ID, if the worker is a member
 	Ready      bool
 	Waiters    int
-	Crashed    int // the number of sessions that ended as crashed
+	Crashed    int // the number of sessions that crash detection has ended
 	Lifelines  int // the number of lifelines that the member watches
 	Closed     int // the number of descriptors that orderClose closed
 	Resident   int // resident memory in bytes
@@ -120,7 +120,8 @@ func runWorker(arg string) {
 			r.Resident = residentBytes()
 		case orderClose:
 			r.Closed = closeMappedSockets()
-			// Writing the new session's name fails, so chubby ends the lifelines.
+			// chubby cannot write the new session to the closed descriptors, so it notices the
+			// loss.
 			must(client.NewSession(context.Background(), chubby.SessionOptions{}))
 		}
 		r.Crash = client.CrashStatus()
@@ -148,7 +149,8 @@ func campaign(client *chubby.Client, shared *board) {
 		shared.generation.Store(own)
 		sendReport(report{Leads: time.Now().UnixNano()})
 		for {
-			// Load before checking ctx, because a successor may rightly begin after that check.
+			// Load before checking ctx, because a successor is allowed to start right after that
+			// check.
 			newest := shared.generation.Load()
 			if ctx.Err() != nil {
 				return nil

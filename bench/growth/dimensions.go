@@ -20,8 +20,8 @@ type dimension struct {
 	quickSizes []int // the sizes with -quick
 	// grow takes the cell from one size to a larger one.
 	grow func(ctx context.Context, c *cell, from, to int) error
-	// wake is the measured call that the waiters or the watches wait for. It is nil in other
-	// dimensions.
+	// wake is an extra call to measure, which wakes the waiters or the watches. It is nil in the
+	// other dimensions.
 	wake func(ctx context.Context, c *cell) error
 }
 

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// The cell grows in every dimension, and every call works at each size. The costs are not checked,
-// because they depend on the machine.
-func TestQuick(t *testing.T) {
+// A run with -quick prints all rows for every dimension. The costs are not checked, because they
+// depend on the machine.
+func TestQuickRunMeasuresEveryDimension(t *testing.T) {
 	var out strings.Builder
 	if err := run(t.Context(), &out, "", true, time.Millisecond); err != nil {
 		t.Fatal(err)
@@ -21,7 +21,8 @@ func TestQuick(t *testing.T) {
 	t.Log("\n" + out.String())
 }
 
-func TestReport(t *testing.T) {
+// The table shows a ratio in bold if the cost grew faster than the logarithm of the size.
+func TestReportMarksCostsThatGrowFasterThanLogarithm(t *testing.T) {
 	var out strings.Builder
 	few, many := cost{20 * time.Microsecond, 15 * time.Microsecond, 7000}, cost{90 * time.Microsecond, 15500 * time.Microsecond, 10_000}
 	printRows(&out, "entries", []int{10, 10_000}, [][]cost{{few, few, few, few}, {few, few, few, many}})

@@ -14,10 +14,10 @@ import (
 )
 
 // All nodes compete for one lock all the time. Each node keeps the lock for a moment, and reports
-// when it held it. Two holders at once would mean two cell leaders, or a broken lock.
+// when it held it. Two holders at once would mean two Raft leaders, or a broken lock.
 
-// period is a time in which a node held the lock, by the clock that the processes of a machine
-// share. The node may have held the lock for longer, but not for a shorter time.
+// period is a time in which a node held the lock, by the machine's clock. The node may have held
+// the lock for longer, but not for a shorter time.
 type period struct {
 	Sequencer string
 	From, To  int64 // nanoseconds
@@ -54,7 +54,7 @@ func holdLock(ctx context.Context, node *chubby.Node, lease time.Duration) (*per
 	return t, nil
 }
 
-// checkPeriods returns an error if two periods overlap, or if their sequencers do not grow.
+// checkPeriods returns an error if two periods overlap, or if their fencing tokens do not grow.
 func checkPeriods(list []period) error {
 	if len(list) == 0 {
 		return errors.New("nobody ever held the lock")

@@ -109,8 +109,8 @@ func (r *register) waitForBothNodes(ctx context.Context) error {
 	}
 }
 
-// bothNodesTimeout limits waitForBothNodes. It exceeds the 16 s for which a node that has failed
-// repeatedly must answer before the register names it again.
+// bothNodesTimeout limits waitForBothNodes. A node that has failed repeatedly must respond for 16 s
+// before the register names it again, so the limit is longer than that.
 const bothNodesTimeout = 30 * time.Second
 
 // registerClient is the URL of a register. It implements chubby.Witness for a node.

@@ -61,8 +61,8 @@ func newAPI(base, token, cert string) (*api, error) {
 	return &api{base, token, &http.Client{Transport: transport, Timeout: 30 * time.Second}}, nil
 }
 
-// do sends one request, whose body is in: bytes, or a value to encode as JSON. It decodes the
-// answer into out, if out is not nil.
+// do sends one request. The parameter in is its body: bytes, or a value to encode as JSON. The
+// response is decoded into out, if out is not nil.
 func (a *api) do(ctx context.Context, method, path, contentType string, in, out any) error {
 	body, ok := in.([]byte)
 	if !ok && in != nil {

@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// Go's resolver understands the answers.
-func TestNames(t *testing.T) {
+// Go's resolver gets the addresses of a known name from the server, and "not found" for a missing
+// one.
+func TestDNSServerAnswersGoResolver(t *testing.T) {
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

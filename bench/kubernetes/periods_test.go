@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// Two leaders at once are found, also if their lines come late, and so is the time without one.
-func TestPeriods(t *testing.T) {
+// The record of leaders finds the longest time without a leader and two leaders at once, even if
+// the pods' reports arrive out of order.
+func TestPeriodsFindGapsAndOverlappingLeaders(t *testing.T) {
 	then := now() - time.Minute
 	line := func(word string, second int) string {
 		return fmt.Sprint(word, " ", int64(then+time.Duration(second)*time.Second))

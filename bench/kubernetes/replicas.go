@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// The steps in this file are for the Deployment, whose cell depends on which pods have votes.
+// The steps in this file are for the Deployment, whose cell survives only while a quorum of its
+// voting pods does.
 
 const (
 	crashRevision = "crash"         // the revision of pods whose processes the kubelet kills
@@ -98,7 +99,7 @@ func (c *cluster) shrink(ctx context.Context) error {
 	return c.checkLeaderSince(began)
 }
 
-// voters returns the pods that have votes, as the first pod knows them.
+// voters returns the names of the pods that are voters, according to the first pod.
 func (c *cluster) voters(ctx context.Context) (names []string, err error) {
 	pods, err := c.listPods(ctx)
 	if err != nil {

@@ -117,8 +117,9 @@ func (c *cluster) testManifest(ctx context.Context, file string, o options) erro
 		return err
 	}
 	fmt.Println(file)
-	// With a StatefulSet the cell is a service of its own, and its clients lead. With a Deployment
-	// the cell is inside a service, whose pods lead.
+	// With the StatefulSet, the cell is a separate service and two client pods compete for the
+	// leadership. With the Deployment, the cell runs inside the application, whose own pods
+	// compete.
 	c.revision, c.files, c.hasVolumes = "", 0, strings.Contains(manifest, "\nkind: StatefulSet\n")
 	c.kubelet.entry = "/bin/" + serviceName
 	clients := c.hasVolumes && !o.inside || o.clients
@@ -290,7 +291,7 @@ func (c *cluster) replaceAllPods(ctx context.Context) error {
 	if err := c.setRevision(ctx, c.revision); err != nil {
 		return err
 	}
-	// Each pod has a wait of its own, because a large update takes longer than one wait may.
+	// Wait for each pod separately, because a whole large update takes longer than awaitTimeout.
 	for n := 1; n < c.replicas; n++ {
 		if err := await(ctx, "the update", func() error {
 			pods, err := c.listPods(ctx)

@@ -16,8 +16,8 @@ const outageTime = 30 * time.Second
 // fault is one way to disturb a run.
 type fault struct {
 	name string
-	// survivable means that A runs all the time, and reaches the servers whenever B does. If A
-	// loses the lock under such a fault, the loss is needless.
+	// survivable means that A (the holder) keeps running, and reaches the servers whenever B (the
+	// waiter) does. A system need not take the lock from A under such a fault.
 	survivable  bool
 	proxied     bool // all TCP connections of A pass through a proxy
 	killsLeader bool // a system that elects a leader gets three servers
@@ -57,7 +57,8 @@ func faultNamed(name string) fault {
 
 func (r *run) killHolder() { r.holder.stop(syscall.SIGKILL) }
 
-// powerOffHolder takes A's link down before it kills A, so that A's kernel can tell nobody.
+// powerOffHolder takes A's link down before it kills A, so that no FIN or reset reaches the
+// servers.
 func (r *run) powerOffHolder() {
 	check(r.machines[holderHost].IP("link set eth0 down"))
 	r.faultAt = now()
@@ -77,8 +78,8 @@ func (r *run) pauseHolder() {
 	r.holder.signal(syscall.SIGCONT)
 }
 
-// killLeader kills the leader of the servers for good. If there is only one server, killLeader
-// starts it again at once.
+// killLeader kills the leader of the servers permanently. If there is only one server, killLeader
+// restarts it at once.
 func (r *run) killLeader() {
 	if len(r.servers) == 1 {
 		r.restartServers(syscall.SIGKILL, 0)
@@ -97,7 +98,7 @@ func (r *run) cutOffServers() {
 	heal()
 }
 
-// restartServers ends all servers at the same moment, and starts them again after downtime.
+// restartServers ends all servers at the same moment, and restarts them after downtime.
 func (r *run) restartServers(signal syscall.Signal, downtime time.Duration) {
 	for _, s := range r.servers {
 		s.signal(signal)

@@ -35,7 +35,7 @@ type belief string
 const (
 	held    belief = "held"
 	inDoubt belief = "doubt" // the program must not work now, but the lock may turn out to be held
-	lost    belief = "lost"  // the lock is lost for good
+	lost    belief = "lost"  // the lock is lost permanently
 )
 
 // grant is a lock that this process has acquired.
@@ -99,14 +99,15 @@ func runHolder(j job) {
 	}
 }
 
-// busySignal makes A busy, with busyGoroutines on one processor.
+// On busySignal, A starts busyGoroutines goroutines that compete for one processor.
 const (
 	busySignal     = syscall.SIGUSR1
 	busyGoroutines = 100
 )
 
-// occupyProcessor starts goroutines that keep the processor of Go's scheduler until they are
-// preempted, as computing would. They let the machine's core rest, because other runs share it.
+// occupyProcessor starts goroutines that block Go's scheduler until they are preempted, as
+// CPU-bound work would. They sleep in a raw system call instead of computing, because other runs
+// share the machine's cores.
 func occupyProcessor() {
 	runtime.GOMAXPROCS(1)
 	for range busyGoroutines {

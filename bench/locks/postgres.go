@@ -23,7 +23,7 @@ const (
 	postgresPingTimeout  = 5 * time.Second
 )
 
-// postgresKeepalives make the server drop the connection of a silent machine after tunedLease. With
+// postgresKeepalives make the server drop the connection of an unreachable machine after tunedLease. With
 // the defaults of Linux that takes more than two hours.
 const postgresKeepalives = "tcp_keepalives_idle=4 tcp_keepalives_interval=2 tcp_keepalives_count=4 " +
 	"tcp_user_timeout=12000"

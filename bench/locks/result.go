@@ -21,7 +21,7 @@ type result struct {
 
 	Watched float64  // when the run stopped watching
 	Granted *float64 `json:",omitempty"` // when B got the lock
-	Lost    *float64 `json:",omitempty"` // when A learned that it had lost the lock for good
+	Lost    *float64 `json:",omitempty"` // when A learned that it had lost the lock permanently
 	Overlap *float64 `json:",omitempty"` // how long A ran and believed to hold the lock after B's grant
 	Doubt   float64  // how long A was in doubt before it held the lock again
 	Stuck   bool     `json:",omitempty"` // B got the lock neither during the run nor when A unlocked at its end

@@ -9,7 +9,9 @@ import (
 	"time"
 )
 
-func TestEvaluate(t *testing.T) {
+// evaluate computes from the holder's samples how long it overlapped with the waiter, doubted its
+// lock or stalled.
+func TestEvaluateMeasuresOverlapDoubtAndStall(t *testing.T) {
 	const s = time.Second
 	tests := []struct {
 		name        string
@@ -67,7 +69,8 @@ func TestParseSamplesSkipsUnfinishedLine(t *testing.T) {
 	}
 }
 
-func TestReadResultsRefuses(t *testing.T) {
+// readResults returns an error for empty or truncated input, and for an unknown system or fault.
+func TestReadResultsRejectsInvalidInput(t *testing.T) {
 	for input, want := range map[string]string{
 		``:                                  "no results",
 		`{"System":"redis","Fault":"kill"`:  "result 1: unexpected EOF",

@@ -127,7 +127,7 @@ func (r *run) observe() result {
 	})
 	res.System, res.Fault, res.Run = r.System, r.Fault, filepath.Base(r.Dir)
 
-	// That A has kept the lock means something only if B was still waiting for it.
+	// If A has kept the lock, check that B was still waiting: B must get the lock when A unlocks.
 	if !r.waiter.wasGranted() && !r.holder.isDone() {
 		r.holder.signal(syscall.SIGTERM)
 		res.Stuck = !waitUntil(aftermathTime, r.waiter.wasGranted)

@@ -15,10 +15,10 @@ const tunedLease = 12 * time.Second
 // system is a lock service together with its client library and their settings.
 type system struct {
 	name        string
-	lease       time.Duration  // configures nothing: it tells the run how long to pause A and to watch
+	lease       time.Duration  // only tells the run how long to pause A and to watch
 	servers     int            // the number of processes besides A and B
 	holderLeads bool           // A is itself a server, and leads the others
-	stopSignal  syscall.Signal // the signal that shuts a server down in good order
+	stopSignal  syscall.Signal // the signal that shuts a server down gracefully
 
 	// findServer returns the path of the server's program. It is nil if the server is this program.
 	findServer func() (string, error)

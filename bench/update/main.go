@@ -1,5 +1,5 @@
-// Update runs a service of three replicas that share nothing but a name, updates it again and
-// again, and measures how long nobody led.
+// Update runs a service of three replicas that find each other through one DNS name, performs
+// rolling updates, and measures how long the service has no leader.
 //
 // Usage, from the root of the repository:
 //
@@ -14,8 +14,8 @@
 // While the context of a leadership lives, the leader reports the time every few milliseconds. It
 // reads the clock first and then checks the context, so the leadership was alive at that time. If
 // the times of two leaderships overlap, two replicas led at once. If they do not overlap, two
-// replicas can have led together for at most the time between two reports. The sequencers, in the
-// order of these times, must not go back either.
+// replicas can have led together for at most the time between two reports. The fencing tokens, in
+// the order of these times, must not decrease.
 package main
 
 import (
@@ -43,8 +43,8 @@ const (
 	replicas = 3
 	hosts    = 250 // the number of loopback addresses, which replicas take in turn
 
-	// readyTimeout is how long a new replica may take to get its vote. The place of a dead voter is
-	// free after half a minute.
+	// readyTimeout is how long a new replica may take to become a voter. The cell replaces a dead
+	// voter only after half a minute.
 	readyTimeout = 2 * time.Minute
 	// closeTimeout is how long a replica may take to end after SIGTERM. Node.Close takes less.
 	closeTimeout = 15 * time.Second
@@ -88,7 +88,7 @@ type replica struct {
 	*child.Process
 	host   string
 	killed bool
-	ready  chan struct{} // closed when the replica has its vote
+	ready  chan struct{} // closed when the replica has become a voter
 }
 
 func run(ctx context.Context, updates int, kill, verbose bool, out io.Writer) (err error) {

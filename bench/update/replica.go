@@ -26,7 +26,7 @@ const (
 
 // message is one line of JSON from a replica to the driver.
 type message struct {
-	Lead string `json:",omitempty"` // the sequencer of a leader, or "" to say that the replica is ready
+	Lead string `json:",omitempty"` // the fencing token of a leader, or "" to say that the replica is ready
 	At   int64  // when the replica led, in nanoseconds of the machine's clock
 }
 

@@ -9,7 +9,9 @@ import (
 	"github.com/chubbygo/chubby/fence"
 )
 
-func TestReport(t *testing.T) {
+// The report prints the time between leaders, and fails on two leaders at once or a stale fencing
+// token.
+func TestReportMeasuresGapsAndRejectsOverlappingLeaders(t *testing.T) {
 	began := time.Now()
 	led := func(generation uint64, first, last time.Duration, killed bool) leadership {
 		s := fence.Sequencer{Cell: "local", Epoch: 1, Path: "/orders/leader", Mode: fence.Exclusive, Generation: generation}
