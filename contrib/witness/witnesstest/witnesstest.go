@@ -1,6 +1,6 @@
 // Package witnesstest shows whether a register may be the witness of a cell.
 //
-//	func TestS3RegisterPassesConformance(t *testing.T) {
+//	func TestRegister(t *testing.T) {
 //		witnesstest.Test(t, func() witnesstest.Register { return newClient(t) })
 //	}
 //
