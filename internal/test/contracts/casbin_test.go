@@ -31,7 +31,7 @@ e = some(where (p.eft == allow))
 m = r.sub == p.sub && r.obj == p.obj && r.act == p.act
 `
 
-// A policy that one enforcer saves is in force at the others.
+// When one Casbin enforcer saves a policy, recipes.Watcher makes the other enforcers load it.
 func TestCasbin(t *testing.T) {
 	dir := t.TempDir()
 	policy, model := filepath.Join(dir, "policy.csv"), filepath.Join(dir, "model.conf")
@@ -62,7 +62,7 @@ func TestCasbin(t *testing.T) {
 		if _, err := enforcers[0].AddPolicy("bob", "data", "read"); err != nil {
 			t.Fatal(err)
 		}
-		if err := enforcers[0].SavePolicy(); err != nil { // which tells the others
+		if err := enforcers[0].SavePolicy(); err != nil { // notifies the other enforcers
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)

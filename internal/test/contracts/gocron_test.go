@@ -20,8 +20,9 @@ var (
 
 const interval = time.Minute
 
-// schedule runs three schedulers with the same job for 20 intervals. They start apart from each
-// other, as in a rolling update, and in the middle one is gone. It returns when the job ran.
+// schedule runs three schedulers with the same job for 20 intervals, and returns the times at which
+// the job ran. The schedulers start at different times, as in a rolling update, and one dies
+// halfway through.
 func schedule(t *testing.T, cell *chubbytest.Cell, option func(i int) gocron.JobOption, scheduler func(i int) gocron.SchedulerOption) (runs []time.Time) {
 	t.Helper()
 	var mu sync.Mutex
@@ -70,8 +71,8 @@ func schedule(t *testing.T, cell *chubbytest.Cell, option func(i int) gocron.Job
 	return runs
 }
 
-// check wants a run in each interval but for what a crash costs, and all of them apart but for so
-// many.
+// check requires about one run per interval, allowing for the runs that a crash costs. At most
+// close pairs of runs may be less than half an interval apart.
 func check(t *testing.T, runs []time.Time, close int) {
 	t.Helper()
 	for i := 1; i < len(runs); i++ {
@@ -86,7 +87,7 @@ func check(t *testing.T, runs []time.Time, close int) {
 	}
 }
 
-// A job runs once in each interval, whichever scheduler takes it.
+// Three gocron schedulers that share a recipes.Locker run a job once per interval.
 func TestGocronLocker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
@@ -101,7 +102,8 @@ func TestGocronLocker(t *testing.T) {
 	})
 }
 
-// The leader's scheduler runs the job, and another's after it died.
+// With recipes.Elector, only the leader's gocron scheduler runs the job, and another scheduler
+// takes over when the leader dies.
 func TestGocronElector(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)

@@ -204,8 +204,8 @@ var failures = []failure{
 	},
 }
 
-// For each failure of a service with three replicas, status and the metrics show the failure, and
-// the right alerts fire.
+// For each kind of failure in a service with three replicas, chubby status and the metrics show the
+// failure, and the expected alerts fire.
 func TestFailuresShowInStatusMetricsAndAlerts(t *testing.T) {
 	for _, f := range failures {
 		if f.onlyDisks || !testing.Short() {

@@ -117,8 +117,8 @@ func (s *service) restart(i int) {
 	s.run(i, s.cell.Node(i))
 }
 
-// update restarts the replicas one by one, each in good order. It takes the Raft leader whenever it
-// can, which causes the most Raft elections.
+// update restarts the replicas gracefully, one by one. It picks the Raft leader whenever it can,
+// which causes the most Raft elections.
 func (s *service) update() {
 	old := []int{0, 1, 2}
 	for len(old) > 0 {
@@ -182,7 +182,7 @@ func (s *service) scrape() {
 	s.record(metrics)
 }
 
-// status asks the nodes over the network and judges their answers, as chubby status does.
+// status queries the nodes over the network and evaluates their responses, as chubby status does.
 func (s *service) status() health.Report {
 	ctx, cancel := context.WithTimeout(s.Context(), 3*time.Second)
 	defer cancel()

@@ -11,21 +11,23 @@ import (
 	"strings"
 )
 
-// sector is the least that a disk writes as a whole; a page is what the kernel gives it.
+// A sector is the unit that a disk writes atomically. A page is the unit that the kernel writes.
 const (
 	sector = 512
 	page   = 4096
 )
 
-// Disk is a directory as a program and its machine see it: what is on the disk for certain, and what was done since and
-// may be there. Replay each call in the order of its start; a call counts as returned when the place of its end has passed.
+// Disk models a directory: the state that is certainly durable, and the later changes that may or
+// may not have reached the disk. Replay calls in the order in which they started. A call counts as
+// returned once the replay has passed its End.
 //
-// The model promises less than real file systems do: a name is durable when its directory was synced after it was made,
-// the bytes and the size of a file when the file was, and what was not synced may be there in any choice of sectors.
+// The model promises less than real file systems do. A name is durable once its directory has been
+// synced, and a file's contents and size are durable once the file has been synced. Any subset of
+// the unsynced sectors may survive a power failure.
 type Disk struct {
 	files map[string]*file // what the program sees
 	names map[string]*file // what is durable
-	moves []move           // of names, not durable
+	moves []move           // changes of names that are not durable yet
 }
 
 type file struct {
@@ -36,16 +38,16 @@ type file struct {
 
 type content struct {
 	size  int64
-	pages map[int64][]byte // never written once they are here
+	pages map[int64][]byte // a stored page is never modified
 }
 
 // move is a change of names, not durable yet.
 type move struct {
 	call *Call
-	file *file // that gets the name call.To, or call.Path if it is new
+	file *file // the file that gets the name call.To, or call.Path if the file is new
 }
 
-// dir is the directory that must be synced for it.
+// dir returns the directory that must be synced to make the move durable.
 func (m move) dir() string {
 	if m.call.To != "" {
 		return filepath.Dir(m.call.To)
@@ -72,13 +74,13 @@ func (m move) do(names map[string]*file) {
 	}
 }
 
-// NewDisk gives an empty directory.
+// NewDisk returns an empty directory.
 func NewDisk() *Disk {
 	root := &file{dir: true}
 	return &Disk{files: map[string]*file{".": root}, names: map[string]*file{".": root}}
 }
 
-// Clone gives a copy whose future is its own.
+// Clone returns an independent copy of the disk.
 func (d *Disk) Clone() *Disk {
 	copies := map[*file]*file{nil: nil}
 	clone := func(f *file) *file {
@@ -100,12 +102,12 @@ func (d *Disk) Clone() *Disk {
 	return c
 }
 
-// Do carries out a call that has ended without an error, and whose predecessors it has carried out.
+// Do applies a call that succeeded. All earlier calls must have been applied already.
 func (d *Disk) Do(c *Call) error {
 	f := d.files[c.Path]
 	if f == nil && c.Op != Create && c.Op != Mkdir && c.Op != Mark {
 		if c.Op == Write || c.Op == Sync || c.Op == Truncate {
-			return nil // to a file that has no name any more
+			return nil // the call is on a deleted file
 		}
 		return fmt.Errorf("%v %s: there is no such file", c.Op, c.Path)
 	}
@@ -119,7 +121,7 @@ func (d *Disk) Do(c *Call) error {
 		if c.Offset < 0 {
 			return errors.New("a write without a place")
 		}
-		if c.Synced && c.End > 0 && len(f.pending) == 0 { // else it waits for the next sync, like what may be under it
+		if c.Synced && c.End > 0 && len(f.pending) == 0 { // otherwise it becomes durable at the next sync, with the earlier writes that it may overlap
 			f.durable.apply(c, nil)
 			return nil
 		}
@@ -156,8 +158,8 @@ func (d *Disk) Do(c *Call) error {
 	return nil
 }
 
-// Kill ends the program: the kernel finishes what had begun, and keeps what was not synced. The calls of another program
-// may follow, whose places in time begin anew.
+// Kill simulates killing the program: the kernel completes the calls in progress and keeps unsynced
+// data. Calls of another program may follow, with Start and End counted from the beginning again.
 func (d *Disk) Kill(unended []*Call) error {
 	before := func(c *Call) *Call {
 		past := *c
@@ -182,13 +184,14 @@ func (d *Disk) Kill(unended []*Call) error {
 	return nil
 }
 
-// Tear chooses what of the things that are not durable is on the disk all the same.
+// Tear chooses which unsynced changes survive a power failure.
 type Tear struct {
-	Name  func() bool                  // asked for each change of a name, in order
-	Write func(*Call) func(int64) bool // asked for each write and truncation; it gives whether the sector at an offset is there. Nil = no.
+	Name  func() bool                  // reports for each change of a name, in order, whether it survives
+	Write func(*Call) func(int64) bool // returns for each write or truncation whether the sector at an offset survives; nil = none does
 }
 
-// Cut writes into an empty directory what the disk holds after a power failure. unended are the calls that had begun.
+// Cut writes the contents of the disk after a power failure into the empty directory to. unended
+// lists the calls that were in progress.
 func (d *Disk) Cut(to string, unended []*Call, tear Tear) error {
 	names := maps.Clone(d.names)
 	for _, m := range d.moves {
@@ -207,7 +210,7 @@ func (d *Disk) Cut(to string, unended []*Call, tear Tear) error {
 			continue
 		}
 		if names[filepath.Dir(name)] == nil {
-			continue // its directory is lost, and it with that
+			continue // the entry was lost together with its directory
 		}
 		if other := written[f]; other != "" {
 			if err := os.Link(other, path); err != nil {
@@ -237,7 +240,8 @@ func (d *Disk) Cut(to string, unended []*Call, tear Tear) error {
 
 func (c content) clone() content { return content{c.size, maps.Clone(c.pages)} }
 
-// apply carries out a write, or those sectors of it that there reports.
+// apply applies a write. If there is not nil, only the sectors for which it returns true are
+// written.
 func (c *content) apply(w *Call, there func(off int64) bool) {
 	if w.Op == Truncate {
 		c.size = w.Size
@@ -288,8 +292,8 @@ func (c content) write(path string) error {
 	return errors.Join(err, f.Close())
 }
 
-// FailedSync is what a kernel makes of a sync that failed: what was written counts as clean, the program reads it, and no later sync
-// writes it.
+// FailedSync models the kernel after a failed sync: the written pages are marked clean, so the
+// program can still read them, but no later sync writes them to the disk.
 func (d *Disk) FailedSync(c *Call) {
 	if f := d.files[c.Path]; f != nil && !f.dir {
 		f.pending = nil

@@ -1,8 +1,9 @@
-// Package iotrace is for tests. It runs a program, records every system call on the files of one directory, and can let any of these
-// calls fail. From the record it makes the states in which a power failure may leave the directory.
+// Package iotrace runs a program under test, records every system call on the files of one
+// directory, and can make any of these calls fail. From the recording it builds the states in which
+// a power failure may leave the directory.
 //
-// The package needs no rights and no mounts: it traces a child process as a debugger does. If that is not possible, Run returns
-// errors.ErrUnsupported.
+// The package needs no privileges and no mounts, because it traces a child process as a debugger
+// does. If tracing is not possible, Run returns errors.ErrUnsupported.
 package iotrace
 
 import "syscall"
@@ -10,7 +11,7 @@ import "syscall"
 // Op says what a call does.
 type Op uint8
 
-// The calls that change files, and those that only look.
+// The operations, both those that change files and those that only read.
 const (
 	Write    Op = iota + 1 // Data at Offset of Path
 	Sync                   // Path, which may be a directory
@@ -31,14 +32,14 @@ func (o Op) String() string {
 // Call is one call. Paths are relative to the traced directory, which is ".".
 type Call struct {
 	Op         Op
-	Name       string // of the system call
+	Name       string // name of the system call
 	Path, To   string
 	Offset     int64
 	Size       int64
 	Data       []byte
 	Writable   bool // an openat that may write
-	Synced     bool // a write after which its bytes are durable, as the file was opened (O_DSYNC)
-	Start, End int  // its places in the order of all starts and ends; End is 0 if it never returned
+	Synced     bool // a write that is durable on return, because the file was opened with O_DSYNC
+	Start, End int  // positions in the sequence of all starts and ends; End is 0 if the call never returned
 	Err        syscall.Errno
 }
 
@@ -46,16 +47,16 @@ type Call struct {
 type Config struct {
 	Args []string // the program and its arguments
 	Env  []string
-	Dir  string // whose files are watched, and all below; absolute, without symbolic links
-	// Fault is asked before each call, marks excepted, whose number is n, from 1. Anything but 0 is the call's error, and
-	// it is not carried out. Nil = never.
+	Dir  string // the directory tree to trace; absolute, without symbolic links
+	// Fault, if not nil, is called before each call except a Mark. n counts the calls from 1. If
+	// Fault returns an error number other than 0, the call is skipped and fails with that error.
 	Fault func(n int, c *Call) syscall.Errno
-	Looks bool // calls that only look are told too, and counted
+	Looks bool // also record and count read-only calls
 }
 
 // Result is what a program did.
 type Result struct {
 	Calls []*Call
-	Exit  int            // status; -1 if a signal ended it
-	Sig   syscall.Signal // which
+	Exit  int            // exit status; -1 if a signal killed the program
+	Sig   syscall.Signal // the signal that killed the program
 }

@@ -7,5 +7,5 @@ import (
 	"errors"
 )
 
-// Run is not possible here.
+// Run returns errors.ErrUnsupported on this platform.
 func Run(context.Context, Config) (*Result, error) { return nil, errors.ErrUnsupported }

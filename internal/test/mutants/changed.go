@@ -28,8 +28,9 @@ func listChangedFiles(commit string) ([]string, error) {
 	return files, nil
 }
 
-// orderByFiles returns the mutants of these files. It takes one of each file in turn, so that a run
-// that ends early has tried many files. It begins with the last of a file, which is the newest.
+// orderByFiles returns the mutants of these files. It takes one mutant of each file in turn, so
+// that a run that stops early has covered many files. It starts with each file's last mutant, which
+// is the newest.
 func orderByFiles(all []mutant, files []string) (ordered []mutant) {
 	byFile := make(map[string][]mutant)
 	for _, m := range slices.Backward(all) {

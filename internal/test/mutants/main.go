@@ -1,10 +1,11 @@
-// Command mutants plants the bugs of the lists in this folder into the source, one at a time, and reports which
-// of them the tests named there find. Run it at the module's root:
+// Command mutants runs the mutation tests. It applies the mutations listed in this directory one at
+// a time, and reports which of them the named tests detect. Run it in the module's root:
 //
 //	go run ./internal/test/mutants [-run regexp] [-in regexp] [-since commit] [-for duration] [-seed N] [-compile] [-v]
 //
-// The source is not touched: the go command compiles the changed files through an overlay. A mutant that is not found,
-// that does not compile, or whose text is not in its file exactly once, makes the command fail.
+// The source is not modified, because the go command compiles the changed files through an overlay.
+// The command fails if a mutant is not detected, does not compile, or quotes text that does not
+// occur exactly once in its file.
 package main
 
 import (
@@ -27,7 +28,7 @@ import (
 //go:embed *.md
 var lists embed.FS
 
-// mutant is one bug, as a list writes it down.
+// mutant is one mutation from a list.
 type mutant struct {
 	name     string
 	file     string
@@ -88,14 +89,14 @@ func chooseMutants(names, files string) ([]mutant, error) {
 	return chosen, nil
 }
 
-// planter plants mutants and runs their tests, as the flags say.
+// planter applies mutations and runs their tests, as configured by the flags.
 type planter struct {
 	budget  time.Duration
 	seed    uint64
 	verbose bool
 }
 
-// plantAll plants the mutants one after the other.
+// plantAll tests the mutants one after the other.
 func (p planter) plantAll(all []mutant) error {
 	dir, err := os.MkdirTemp("", "mutants")
 	if err != nil {
@@ -111,7 +112,7 @@ func (p planter) plantAll(all []mutant) error {
 			all = all[:i]
 			break
 		}
-		// A test that fails anyway finds nothing.
+		// A test that fails without the mutation proves nothing.
 		if key := [2]string{m.pkg, m.test}; !sound[key] {
 			if out, err := p.runTest(m, "", 1); err != nil {
 				broken++
@@ -142,7 +143,7 @@ func (p planter) plantAll(all []mutant) error {
 	return nil
 }
 
-// changed is the mutant's file.
+// changed returns the contents of the mutant's file with the mutation applied.
 func (m mutant) changed() (string, error) {
 	b, err := os.ReadFile(m.file)
 	if err != nil {
@@ -155,7 +156,8 @@ func (m mutant) changed() (string, error) {
 	return strings.Replace(text, m.old, m.new, 1), nil
 }
 
-// plant runs the mutant's test on the changed source and reports whether it failed as a test does.
+// plant runs the mutant's test on the mutated source and reports whether the test failed. A build
+// failure does not count.
 func (p planter) plant(m mutant, dir string) (found bool, out string, err error) {
 	text, err := m.changed()
 	if err != nil {
@@ -191,7 +193,7 @@ func (p planter) plant(m mutant, dir string) (found bool, out string, err error)
 }
 
 const (
-	// testTimeout ends a test that a mutant keeps from ending.
+	// testTimeout stops a test that hangs because of a mutation.
 	testTimeout = time.Minute
 	// triesMost is how often a test may pass before its mutant counts as alive. Some faults show only
 	// in some orders of goroutines.
@@ -227,7 +229,8 @@ func (p planter) runTestOnce(m mutant, overlay string) (out string, err error) {
 	return string(b), err
 }
 
-// module gives the directory of the module that a package is in, for there are nested ones, and the package as it is named there.
+// module returns the directory of the possibly nested module that contains a package, and the
+// package's path within that module.
 func module(pkg string) (dir, name string) {
 	name = "."
 	for dir = filepath.Clean(pkg); dir != "."; dir = filepath.Dir(dir) {
@@ -268,8 +271,9 @@ func readLists() ([]mutant, error) {
 	return all, nil
 }
 
-// parse reads the mutants of one list: a heading of level three with the name, a line "`file`, killed by `test` in
-// `package`", prose, and two blocks of Go, the text as it is and the text as the mutant has it.
+// parse reads the mutants of one list. Each has a level-three heading with its name, a line
+// "`file`, killed by `test` in `package`", a description, and two Go blocks: the original text and
+// the mutated text.
 func parse(text string) ([]mutant, error) {
 	var all []mutant
 	for _, section := range strings.Split(text, "\n### ")[1:] {
@@ -296,7 +300,7 @@ func parse(text string) ([]mutant, error) {
 	return all, nil
 }
 
-// code is what stands in a block, after the language and without the last line's end.
+// code returns the contents of a code block, without the language tag and the final newline.
 func code(block string) string {
 	_, body, _ := strings.Cut(block, "\n")
 	return strings.TrimSuffix(body, "\n")

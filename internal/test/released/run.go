@@ -33,8 +33,8 @@ func (o *outcome) panicked() bool {
 // maxAttempts is how often a released test must fail before it counts as broken.
 const maxAttempts = 3
 
-// runTests runs all tests of the module in dir. A released test that is flaky cannot be mended, so
-// tests that fail run again, and count as broken only if they fail every time.
+// runTests runs all tests of the module in dir. A flaky released test cannot be fixed, so failed
+// tests run again, and count as broken only if they fail every time.
 func runTests(dir string) error {
 	outcomes, err := runGoTest(dir, "./...", nil)
 	if err != nil {

@@ -1,7 +1,7 @@
 package main
 
-// knownVersions are the releases of Go with which runs were seen to repeat. A release can bring a
-// new source of chance although all edits fit. So add it here, and keep it only if
+// knownVersions lists the Go releases with which replay is known to be deterministic. A release can
+// add a source of nondeterminism even though all edits still apply. So add a release here only if
 // "go test ./internal/test/replay -long" and the step "replay" of .ci/run pass with it.
 var knownVersions = []string{"go1.26"}
 
@@ -23,7 +23,7 @@ const (
 
 // edits make the standard library call the functions that the files in std add.
 var edits = []edit{
-	// One goroutine of a bubble has the turn, and the seed says who is next.
+	// Only one goroutine of a bubble runs at a time, and the seed chooses the next one.
 	{"runtime/synctest.go", `type synctestBubble struct \{`, `$0 replay replayState;`},
 	{"runtime/synctest.go", `bubble\.now = synctestBaseTime`, `$0; bubble.replay.turn.set(gp)`},
 	{"runtime/synctest.go", matchFuncHead(`\(bubble \*synctestBubble\) changegstatus`), `$0 bubble.replay.statusChanged(gp, newval);`},
@@ -32,14 +32,14 @@ var edits = []edit{
 	{"runtime/proc.go", matchFuncHead(`gosched_m`), `$0 replayGosched(gp);`},
 	{"testing/synctest/synctest.go", matchFuncHead(`Test`), `$0 f, report := replayWrap(t, f); defer report();`},
 
-	// What Go leaves to chance.
+	// The runtime's random choices.
 	{"runtime/select.go", `cheaprandn\((uint32\(norder \+ 1\))\)`, `uint32(replayRand()) % $1`},
 	{"runtime/time.go", `t\.rand = cheaprand\(\)`, `t.rand = uint32(replayRand())`},
 	{"math/rand/rand.go", sourceName, `$1.replayRand`},
 	{"math/rand/v2/rand.go", sourceName, `$1.replayRand`},
 	{"crypto/internal/sysrand/rand.go", matchFuncHead(`Read`), `$0 if replayRead(b) { return };`},
 
-	// The order of maps.
+	// The iteration order of maps.
 	{"runtime/alg.go", `\[i\] = (uintptr\()?bootstrapRand\(\)`, `[i] = ${1}replayMix(uint64(i) + 1)`},
 	{"runtime/rand.go", `(func maps_rand\(\) uint64 \{\n\treturn) rand\(\)`, `$1 replayMapRand()`},
 	{"runtime/rand.go", matchFuncHead(`rand`), `$0 if getg().bubble != nil { return replayMapRand() };`}, // for maps on the stack
@@ -50,16 +50,17 @@ var edits = []edit{
 	{"internal/runtime/maps/runtime*.go", matchFuncHead(`runtime_mapassign`), `$0 replayNote(typ.Key, key);`},
 	{"internal/runtime/maps/runtime*.go", matchFuncHead(`runtime_mapassign_fast64ptr`), `$0 replayNote(typ.Key, abi.NoEscape(unsafe.Pointer(&key)));`},
 
-	// What depends on real time or on the collector.
+	// Behavior that depends on real time or on the garbage collector.
 	{"runtime/sema.go", `(func internal_sync_nanotime\(\) int64 \{\n\treturn) nanotime\(\)`, `$1 replayMutexClock()`},
 	{"sync/pool.go", matchFuncHead(`\(p \*Pool\) Put`), `$0 if p.replayPut(x) { return };`},
 	{"sync/pool.go", matchFuncHead(`\(p \*Pool\) Get`), `$0 if x, ok := p.replayGet(); ok { return x };`},
 
-	// What differs between processes and machines.
+	// Values that differ between processes and machines.
 	{"os/exec.go", `func Getpid\(\) int \{`, `$0 if replayInBubble() { return replayPid };`},
 	{"os/sys.go", matchFuncHead(`Hostname`), `$0 if replayInBubble() { return replayHostname, nil };`},
 
-	// Where a turn may end early. A run repeats without these, but fewer orders are tried.
+	// Points at which a goroutine may yield. Runs are deterministic without them, but try fewer
+	// interleavings.
 	{"runtime/chan.go", matchFuncHead(`(chansend1|chanrecv1|chanrecv2|closechan)`), `$0 ` + yield},
 	{"runtime/select.go", matchFuncHead(`selectgo`), `$0 ` + yield},
 	{"sync/mutex.go", `(?m)^package sync$`, importSys},

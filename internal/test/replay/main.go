@@ -100,7 +100,8 @@ func (r request) runTests(overlay string, out io.Writer) error {
 	return nil
 }
 
-// traceLine matches the line that each bubble logs. A test may log more of them, for what it saw.
+// traceLine matches the trace line that each bubble logs. A test may log more such lines for its
+// own observations.
 var traceLine = regexp.MustCompile(`replay: .*, trace [0-9a-f]+`)
 
 // compareTraces fails unless two outputs of go test have the same traces, and returns their number.

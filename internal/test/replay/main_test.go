@@ -36,6 +36,7 @@ func runChecks(t *testing.T, own []string, testFlags ...string) (string, error) 
 	return string(out), err
 }
 
+// Two processes that run the same tests with the same seeds produce identical traces.
 func TestBubblesRepeat(t *testing.T) {
 	out, err := runChecks(t, []string{"-twice"}, "-count=4", "-run=TestCases")
 	if err != nil || strings.Contains(out, "may not repeat") {
@@ -43,7 +44,7 @@ func TestBubblesRepeat(t *testing.T) {
 	}
 }
 
-// Some seeds find a race, and such a seed finds it again when it runs alone.
+// Some seeds expose a race in a test, and running such a seed alone reproduces the same failure.
 func TestFailureRepeats(t *testing.T) {
 	out, _ := runChecks(t, nil, "-count=100", "-run=TestLostUpdate")
 	found := regexp.MustCompile(`replay: -seed (\d+),.*`).FindAllStringSubmatch(out, -1)
@@ -57,6 +58,7 @@ func TestFailureRepeats(t *testing.T) {
 	}
 }
 
+// Replay rejects a Go toolchain that it cannot patch, with an error that gives the reason.
 func TestUnsupportedGoIsNamed(t *testing.T) {
 	known, empty := knownVersions[0]+".3", t.TempDir()
 	for want, tools := range map[string]toolchain{
@@ -71,6 +73,8 @@ func TestUnsupportedGoIsNamed(t *testing.T) {
 	}
 }
 
+// compareTraces ignores the order of traces, but fails if traces differ, are missing or are absent
+// altogether.
 func TestCompareTraces(t *testing.T) {
 	const a, b, c = "x.go:1: replay: A, trace 0a\n", "replay: B, trace 0b\n", "replay: B, trace 0c\n"
 	if n, err := compareTraces(a+"ok 1s\n"+b, b+a+"ok 2s\n"); n != 2 || err != nil {

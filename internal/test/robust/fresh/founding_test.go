@@ -6,14 +6,15 @@ import (
 	"github.com/chubbygo/chubby/internal/node/join"
 )
 
-// The world of founding: three pods whose nodes know each other's addresses. a has the smallest ID.
-// Disks are numbered; the one after a lost one has the next number, and so another server ID.
+// This file models bootstrap with Peers: three pods whose nodes know each other's addresses. Pod a
+// has the smallest ID. Disks are numbered. The replacement of a lost disk has the next number, and
+// therefore another server ID.
 
-// list is a founding list: three bits for the disk of each pod, and above them its number. A cell
-// is named by its founding list.
+// list is a bootstrap list: three bits for the disk of each pod, and above them the list's number.
+// A cell is identified by its bootstrap list.
 type list uint16
 
-const elsewhere list = 1<<15 | 0o777 // the cell of somebody else, with the same name
+const elsewhere list = 1<<15 | 0o777 // an unrelated cell with the same name
 
 func (l list) at(i int) uint8              { return uint8(l >> (3 * i) & 7) }
 func (l list) with(i int, disk uint8) list { return l&^(7<<(3*i)) | list(disk)<<(3*i) }
@@ -33,18 +34,18 @@ func (l list) String() string {
 	return s + "]"
 }
 
-// role is how a disk stands to the cell or list that it names.
+// role is a disk's relation to the cell or list that it has stored.
 type role uint8
 
 const (
-	saves   role = iota // a list, which may be none, and runs no raft
-	bound               // will run by its list and by no other
-	runs                // raft, as a founder or a voter
-	learner             // was taken in, and has no vote yet
-	removed             // for good
+	saves   role = iota // has saved a list, or none, and does not run Raft
+	bound               // will start Raft with its list and with no other
+	runs                // runs Raft, as a bootstrap member or a voter
+	learner             // was admitted, and has no vote yet
+	removed             // was removed permanently
 )
 
-// disk is what a node has on its disk, and what it tells others of it. Number 0 is silence.
+// disk is a node's stored state, which it also reports to its peers. Number 0 means no response.
 type disk struct {
 	number uint8
 	role   role
@@ -55,25 +56,25 @@ func (d disk) String() string {
 	return fmt.Sprintf("%d %s %v", d.number, [...]string{"has saved", "is bound to", "runs in", "learns in", "was removed from"}[d.role], d.list)
 }
 
-// town is a state of that world.
+// town is one state of the bootstrap model.
 type town struct {
 	disk  [3]disk
 	up    [3]bool
-	heard [3][3]disk // by whom, of whom, since it last acted
+	heard [3][3]disk // heard[i][j] is the response of j to i since i last acted
 	away  [3]disk    // the disk that a pod had before, if it can come back
-	cells [2]cell    // those that had a leader
-	lost  uint8      // so many disks
-	back  uint8      // so many came back
-	stray uint8      // so many calls were answered by nodes of another cell
+	cells [2]cell    // the cells that have had a leader
+	lost  uint8      // how many disks were lost
+	back  uint8      // how many disks came back
+	stray uint8      // how many requests reached a node of another cell
 }
 
 type cell struct{ list, voters list }
 
-// founding is the model, with the number of each kind of fault that may happen.
+// founding is the bootstrap model, with the number of each kind of fault that may happen.
 type founding struct {
 	lost, back, stray uint8
-	timely            bool // no round lasts so long that somebody who answered has another disk at its end
-	steady            bool // nobody stops but for another disk
+	timely            bool // no node changes its disk between its response and the end of that round
+	steady            bool // nodes stop only to change disks
 	recovered         bool // a was recovered, and runs alone in a new epoch of its cell
 	judge             func(view) step
 }
@@ -104,7 +105,7 @@ func (m founding) next(s town, emit emit[town]) {
 	}
 }
 
-// fate is what happens to pod i.
+// fate emits the events that can happen to pod i.
 func (m founding) fate(s town, i int, emit emit[town]) {
 	d := s.disk[i]
 	t := s
@@ -140,8 +141,8 @@ func (m founding) fate(s town, i int, emit emit[town]) {
 	}
 }
 
-// bears reports whether all cells can go on without disk i: those that had a leader, and those that
-// may get one, because most disks of their lists are bound to them.
+// bears reports whether every cell tolerates the loss of disk i. That covers cells that have had a
+// leader, and cells that may elect one because a quorum of their list is bound to them.
 func (s *town) bears(i int) bool {
 	fine := func(c cell) bool {
 		all, left, part := 0, 0, 0
@@ -171,7 +172,7 @@ func (s *town) bears(i int) bool {
 	return true
 }
 
-// ask has node i ask the others.
+// ask emits the steps in which node i queries its peers.
 func (m founding) ask(s town, i int, emit emit[town]) {
 	for j := range 3 {
 		if j == i {
@@ -189,11 +190,11 @@ func (m founding) ask(s town, i int, emit emit[town]) {
 	}
 }
 
-// act has node i do what the rules say.
+// act emits the step that the bootstrap rules prescribe for node i.
 func (m founding) act(s town, i int, emit emit[town]) {
 	d, t := s.disk[i], s
 	t.heard[i] = [3]disk{}
-	early := false // who acts on less than it could hear has bad luck
+	early := false // acting before all running peers have responded counts as a fault
 	for j := range 3 {
 		early = early || j != i && s.up[j] && s.heard[i][j] == (disk{})
 	}
@@ -218,7 +219,7 @@ func (m founding) act(s town, i int, emit emit[town]) {
 	}
 }
 
-// count gives how many voters a cell has, and how many of them run.
+// count returns how many voters a cell has, and how many of them are running.
 func (s *town) count(c cell) (all, up int) {
 	for i := range 3 {
 		if v := c.voters.at(i); v != 0 {
@@ -231,7 +232,7 @@ func (s *town) count(c cell) (all, up int) {
 	return all, up
 }
 
-// elect gives a cell of founders its first leader.
+// elect emits the election of a newly bootstrapped cell's first leader.
 func elect(s town, emit emit[town]) {
 	for i := range 3 {
 		l := s.disk[i].list
@@ -250,7 +251,7 @@ func elect(s town, emit emit[town]) {
 	}
 }
 
-// lead is what the leader of cell k does.
+// lead emits the steps of the Raft leader of cell k.
 func (m founding) lead(s town, k int, emit emit[town]) {
 	c := s.cells[k]
 	all, up := s.count(c)
@@ -292,7 +293,8 @@ func (founding) bad(s town) string {
 	return ""
 }
 
-// good: all are voters of one cell. A disk that came back after its removal may wait for a person.
+// good reports whether all nodes are voters of one cell. A disk that came back after its removal
+// may wait for an operator.
 func (m founding) good(s town) bool {
 	for _, c := range s.cells {
 		all, up := s.count(c)

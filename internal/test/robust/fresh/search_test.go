@@ -7,34 +7,36 @@ import (
 	"testing"
 )
 
-// model is a little world that is searched in whole. S is one state of it.
+// model is a state machine that is small enough to search exhaustively. S is the type of its
+// states.
 type model[S comparable] interface {
 	first() S
-	// next gives emit all that one step can make of s. A fault is what only bad luck brings about.
+	// next calls emit for each state that is one step from s, and says whether that step is a
+	// fault.
 	next(s S, emit emit[S])
-	bad(s S) string // what must never be, "" for nothing
-	good(s S) bool  // where all must be able to get to without further bad luck
+	bad(s S) string // the safety violation in s, or ""
+	good(s S) bool  // whether s is a goal; every state must be able to reach a goal without further faults
 	show(s S) string
 }
 
-// emit takes a state and what led to it: a text about i and j.
+// emit receives a successor state and a description of the step, which may refer to i and j.
 type emit[S comparable] func(to S, fault bool, text string, i, j int)
 
-// outcome is what a search came to.
+// outcome is the result of a search.
 type outcome struct {
 	states, steps int
-	whole         bool   // nothing was left out
-	wrong         string // with the way there; "" = nothing
+	whole         bool   // the search covered every state
+	wrong         string // the violation and the steps that lead to it; "" = none
 }
 
-// search walks through all states that can be reached, nearest first, at most most of them. It
-// stops at a bad one. Otherwise it looks for one from which no way leads to a good one unless there
-// is another fault: it would be stuck for ever.
+// search visits the reachable states breadth first, up to the limit most, and stops at a bad state.
+// If there is none, it looks for a stuck state, from which no good state can be reached without
+// another fault.
 func search[S comparable](m model[S], most int) (o outcome) {
 	seen := visited[S]{seed: maphash.MakeSeed(), number: make(map[uint64]int32)}
 	seen.find(m.first())
 	parent := []int32{-1}
-	var from, to []int32 // the steps that are no faults
+	var from, to []int32 // the steps that are not faults
 	for at := int32(0); int(at) < len(seen.states); at++ {
 		if len(seen.states) > most {
 			o.states = len(seen.states)
@@ -62,15 +64,15 @@ func search[S comparable](m model[S], most int) (o outcome) {
 	return o
 }
 
-// visited has all states that were reached, by their numbers. It finds them by a hash, because a
-// map of the states themselves would have each of them twice.
+// visited numbers the states that were reached. It indexes them by hash, because a map keyed by
+// state would store each state twice.
 type visited[S comparable] struct {
 	states []S
 	seed   maphash.Seed
 	number map[uint64]int32
 }
 
-// find gives the number of s, which is fresh if it was not there.
+// find returns the number of s. If s is new, find adds it and reports true.
 func (v *visited[S]) find(s S) (n int32, fresh bool) {
 	for hash := maphash.Comparable(v.seed, s); ; hash++ {
 		n, known := v.number[hash]
@@ -85,9 +87,9 @@ func (v *visited[S]) find(s S) (n int32, fresh bool) {
 	}
 }
 
-// trapped finds the first state from which no steps lead to a good one, -1 if there is none.
+// trapped returns the first state from which no good state is reachable, or -1.
 func trapped[S comparable](m model[S], states []S, from, to []int32) int32 {
-	begin := make([]int32, len(states)+1) // of the steps that lead to each state, in back
+	begin := make([]int32, len(states)+1) // by state: where its incoming steps begin in back
 	for _, s := range to {
 		begin[s+1]++
 	}
@@ -127,7 +129,7 @@ func trapped[S comparable](m model[S], states []S, from, to []int32) int32 {
 	return -1
 }
 
-// way tells how a state comes about.
+// way describes the steps that lead to a state.
 func way[S comparable](m model[S], states []S, parent []int32, at int32) string {
 	var path []int32
 	for ; at > 0; at = parent[at] {
@@ -150,7 +152,7 @@ func way[S comparable](m model[S], states []S, parent []int32, at int32) string 
 
 var pods = [...]string{"a", "b", "c", "d", "e"}
 
-// check searches m, and compares with what is expected of it: "" for nothing wrong.
+// check searches m and requires the violation want, or no violation if want is "".
 func check[S comparable](t *testing.T, m model[S], want string) {
 	t.Helper()
 	o := search(m, *most)

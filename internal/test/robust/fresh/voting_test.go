@@ -10,9 +10,9 @@ import (
 	"github.com/chubbygo/chubby/internal/node/votes"
 )
 
-// The world of a founded cell: raft with its elections, entries and changes of voters, while disks
-// are lost and fresh ones take their places. Servers 0, 1 and 2 are the first disks of a, b and c;
-// 3 and 4 are fresh ones.
+// This file models a bootstrapped cell: Raft's elections, entries and membership changes, while
+// disks are lost and replaced by empty ones. Servers 0, 1 and 2 are the first disks of a, b and c.
+// Servers 3 and 4 are replacements.
 
 const (
 	serversMost = 5
@@ -20,12 +20,13 @@ const (
 	termsMost   = 3
 )
 
-// entry is a term in the high byte, and what it is: a barrier 0, a write 1, or voters.
+// entry is a log entry. The high byte is the term, and the low byte is the kind: 0 for a barrier, 1
+// for a write, or voters.
 type entry uint16
 
 const (
 	aWrite entry = 1
-	voters entry = 0x80 // and a bit for each
+	voters entry = 0x80 // combined with one bit for each voter
 )
 
 func (e entry) term() uint8 { return uint8(e >> 8) }
@@ -57,38 +58,38 @@ func (b *book) last() uint8 {
 	return b.e[b.n-1].term()
 }
 
-// server is one disk, and the raft on it.
+// server is one disk and the Raft instance that uses it.
 type server struct {
 	there  bool
 	pod    uint8
 	term   uint8
 	vote   uint8 // 1 + the server; 0 = none
 	log    book
-	backed uint8 // who votes for it in its term, a bit for each; 0 = it is no candidate
+	backed uint8 // one bit for each vote received in this term; 0 = not a candidate
 }
 
-// termLeader is the leader of one term. Whatever it sends is a beginning of its log, so this stands
-// for all its messages, late and repeated ones too.
+// termLeader is the leader of one term. Every message that it sends is a prefix of its log, so the
+// log stands for all its messages, including late and duplicated ones.
 type termLeader struct {
 	leader uint8 // 1 + the server; 0 = none
-	leads  bool  // by its own belief
+	leads  bool  // the server still believes that it is the leader
 	log    book
-	has    [serversMost]uint8 // how much of it each is known to have
+	has    [serversMost]uint8 // how much of the log each server has acknowledged
 	done   uint8              // how much is committed
 }
 
-// cellState is a state of that world.
+// cellState is one state of the voting model.
 type cellState struct {
 	server [serversMost]server
 	terms  [termsMost + 1]termLeader
 	safe   book           // what was committed, and so perhaps acknowledged
-	since  [logMost]uint8 // the first term in which it was
+	since  [logMost]uint8 // by entry: the first term in which it was committed
 	writes uint8
 	lost   uint8
 	broken fault
 }
 
-// fault is what must never be.
+// fault is a safety violation.
 type fault uint8
 
 const (
@@ -96,14 +97,14 @@ const (
 	lostEntry
 )
 
-// voting is the model: how much may happen, and what is planted in it.
+// voting is the voting model, with its bounds and mutations.
 type voting struct {
 	terms, writes, lost uint8
-	silent              bool // disks are not lost but only silent when a fresh one comes, and go on
+	silent              bool // a replaced disk is only unreachable, not lost, and its server keeps running
 
-	sameID bool // planted: a fresh disk has the vote of the old one
-	swap   bool // planted: old and new one change places in one entry
-	hasty  bool // planted: members change before an entry of the term is committed
+	sameID bool // mutation: a replacement disk inherits the vote of the old disk
+	swap   bool // mutation: one entry both removes the old server and adds the new one
+	hasty  bool // mutation: membership changes before an entry of the term is committed
 }
 
 func (voting) first() (s cellState) {
@@ -142,7 +143,7 @@ func (m voting) next(s cellState, emit emit[cellState]) {
 
 type after func(t cellState, text string, i, j int)
 
-// lose gives the pod of server i a fresh disk.
+// lose gives the pod of server i an empty disk.
 func (m voting) lose(s cellState, i int, then after) {
 	v := s.safe.voters()
 	left := v &^ (1 << i)
@@ -175,7 +176,7 @@ func (m voting) lose(s cellState, i int, then after) {
 	}
 }
 
-// depose has server i lead no more.
+// depose makes server i step down as leader.
 func (s *cellState) depose(i int) {
 	for term := range s.terms {
 		if r := &s.terms[term]; int(r.leader) == i+1 {
@@ -184,7 +185,7 @@ func (s *cellState) depose(i int) {
 	}
 }
 
-// stand has server i become a candidate, or the leader if it has the votes.
+// stand makes server i a candidate, or the leader if it has enough votes.
 func (m voting) stand(s cellState, i int, then after) {
 	me, v := s.server[i], s.server[i].log.voters()
 	if me.backed != 0 && 2*bits.OnesCount8(me.backed&v) > bits.OnesCount8(v) {
@@ -217,7 +218,7 @@ func (m voting) stand(s cellState, i int, then after) {
 	}
 }
 
-// knows reports whether server i has all that was committed in terms before its own.
+// knows reports whether server i has every entry that was committed in earlier terms.
 func (s *cellState) knows(i int) bool {
 	me := &s.server[i]
 	for k := range s.safe.n {
@@ -228,7 +229,7 @@ func (s *cellState) knows(i int) bool {
 	return true
 }
 
-// vote has server i vote for candidates.
+// vote emits the votes that server i can grant.
 func (m voting) vote(s cellState, i int, then after) {
 	me := &s.server[i]
 	for c := range s.server {
@@ -247,7 +248,7 @@ func (m voting) vote(s cellState, i int, then after) {
 	}
 }
 
-// send has the log of a leader arrive, perhaps late.
+// send delivers a leader's log, possibly late.
 func (m voting) send(s cellState, term uint8, then after) {
 	r := &s.terms[term]
 	for i := range s.server {
@@ -270,7 +271,7 @@ func (m voting) send(s cellState, term uint8, then after) {
 	}
 }
 
-// propose has the leader of a term add an entry.
+// propose appends an entry to the log of a term's leader.
 func (s *cellState) propose(term uint8, e entry) {
 	r := &s.terms[term]
 	l := &s.server[r.leader-1]
@@ -279,7 +280,7 @@ func (s *cellState) propose(term uint8, e entry) {
 	s.commit(term)
 }
 
-// commit notes what the leader of a term may call committed.
+// commit advances the commit index of a term's leader.
 func (s *cellState) commit(term uint8) {
 	r := &s.terms[term]
 	v := r.log.voters()
@@ -310,7 +311,7 @@ func (s *cellState) commit(term uint8) {
 	}
 }
 
-// offer has the leader of a term write, and replace members.
+// offer emits the writes and member replacements that a term's leader can propose.
 func (m voting) offer(s cellState, term uint8, then after) {
 	r := &s.terms[term]
 	l, v := int(r.leader-1), r.log.voters()
@@ -354,8 +355,8 @@ func (m voting) offer(s cellState, term uint8, then after) {
 	}
 }
 
-// grants asks the rule by which leaders replace members. That the old one is silent is all that
-// they can know.
+// grants reports whether the product's rule lets a leader replace member old. The leader knows only
+// that the member is unreachable.
 func (s *cellState) grants(v uint8, old int) bool {
 	const after = time.Minute
 	id := func(i int) raft.ServerID { return raft.ServerID(fmt.Sprint(pods[s.server[i].pod], ".", i)) }
@@ -370,7 +371,8 @@ func (s *cellState) grants(v uint8, old int) bool {
 	return err == nil
 }
 
-// forget leaves out leaders to whom nobody will listen again; that there was one is remembered.
+// forget drops the state of leaders whose messages no server will accept again. It keeps the fact
+// that the term had a leader.
 func (s *cellState) forget() {
 	oldest := uint8(termsMost)
 	for _, v := range s.server {
@@ -389,7 +391,7 @@ func (voting) bad(s cellState) string {
 	return [...]string{"", "two leaders in one term", "a committed entry is lost"}[s.broken]
 }
 
-func (voting) good(cellState) bool { return true } // terms are few here: that it goes on is shown elsewhere
+func (voting) good(cellState) bool { return true } // the model has too few terms to check liveness, which other tests cover
 
 func (voting) show(s cellState) (text string) {
 	for i, v := range s.server {

@@ -4,5 +4,5 @@ package main
 
 import "os/exec"
 
-// killAll does nothing more than the standard library: workers end when they miss their coordinator.
+// killAll does nothing on this platform. Fuzz workers exit when they lose their coordinator.
 func killAll(*exec.Cmd) {}

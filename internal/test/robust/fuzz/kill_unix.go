@@ -7,7 +7,8 @@ import (
 	"syscall"
 )
 
-// killAll makes the end of cmd's context the end of every process that cmd started: Go's fuzzing has workers.
+// killAll arranges for cmd's child processes, the fuzz workers, to be killed too when cmd's context
+// is done.
 func killAll(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }

@@ -1,10 +1,11 @@
-// Command fuzz runs every fuzz target of the library's module, one after the other, each for a given time. In internal/test/robust:
+// Command fuzz runs every fuzz target of the main module in turn, each for a given time. Run it in
+// internal/test/robust:
 //
 //	go run ./fuzz -for 10m [-run regexp] [-parallel n]
 //
-// Go's fuzzing has no time limit of its own for what it waits for, so a target that hangs is killed with all its processes,
-// and counts as failed. Inputs that are new to the coverage stay in Go's build cache for the next run; one that fails is
-// written to the package's testdata/fuzz, where it is a test from then on.
+// Go's fuzzer can wait forever, so a target that hangs is killed with all its processes and counts
+// as failed. Inputs that add coverage stay in Go's build cache for the next run. A failing input is
+// written to the package's testdata/fuzz, where it becomes a regression test.
 package main
 
 import (
@@ -23,7 +24,7 @@ import (
 
 const (
 	buildTime = 30 * time.Minute // for one package, with its instrumentation
-	spare     = time.Minute      // beyond the target's own time: corpus, minimizing, start
+	spare     = time.Minute      // extra time per target for startup, loading the corpus and minimizing
 )
 
 func main() {
@@ -116,9 +117,10 @@ func targetsIn(dir string, wanted *regexp.Regexp) (targets []string, err error) 
 	return targets, nil
 }
 
-// one fuzzes one target, prints what came of it, and reports whether it held.
+// one fuzzes one target, prints the result, and reports whether the target passed.
 func (r *runner) one(binary, pkg, dir, target string) bool {
-	// Go also minimizes inputs that are only new, and tries nothing else meanwhile: by default for a minute each.
+	// Go also minimizes inputs that merely add coverage, by default for a minute each, and does not
+	// fuzz in the meantime.
 	args := []string{
 		"-test.run", "^$", "-test.fuzz", "^" + target + "$", "-test.fuzztime", r.each.String(), "-test.fuzzminimizetime", "1s",
 		"-test.fuzzcachedir", filepath.Join(r.cache, "fuzz", filepath.FromSlash(pkg)),
@@ -128,7 +130,7 @@ func (r *runner) one(binary, pkg, dir, target string) bool {
 	}
 	out, err := r.run(r.each+spare, dir, binary, args...)
 	if err != nil && !bytes.Contains(out, []byte("Failing input written")) && bytes.Contains(out, []byte("context deadline exceeded")) {
-		err = nil // the end of -fuzztime came in the middle of an input, which Go takes for a failure
+		err = nil // -fuzztime expired in the middle of an input, which Go reports as a failure
 	}
 	if err != nil {
 		fmt.Printf("%-22s FAILED: %v\n%s\n", target, err, out)
@@ -138,7 +140,7 @@ func (r *runner) one(binary, pkg, dir, target string) bool {
 	return true
 }
 
-// lastProgress is the last line in which Go counts what it has tried.
+// lastProgress returns the fuzzer's last progress line.
 func lastProgress(out []byte) string {
 	last := ""
 	for _, line := range strings.Split(string(out), "\n") {
@@ -156,14 +158,15 @@ func (r *runner) output(name string, args ...string) (string, error) {
 	return strings.TrimSpace(string(b)), err
 }
 
-// run runs a command for a limited time. At its end all processes that the command has started are killed.
+// run runs a command with a time limit. At the limit, all processes that the command started are
+// killed.
 func (r *runner) run(limit time.Duration, dir, name string, args ...string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir = dir
 	killAll(cmd)
-	cmd.WaitDelay = 5 * time.Second // for the pipe, if somebody has escaped
+	cmd.WaitDelay = 5 * time.Second // in case a surviving child keeps the pipe open
 	out, err := cmd.CombinedOutput()
 	if ctx.Err() != nil {
 		err = fmt.Errorf("killed after %v: %w", limit, err)

@@ -15,31 +15,33 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// callersArgument, as the only one, makes this program the callers. They have a process of their own, as callers of a cell
-// have machines of their own: in the nodes' process what they cost would be taken from the nodes, heartbeats first.
+// callersArgument, as the only argument, makes this program run as the load generator. The callers
+// run in a separate process, as real callers run on separate machines. In the nodes' process they
+// would take CPU from the nodes and delay heartbeats.
 const callersArgument = "be-the-callers"
 
-// work is what the callers are told, on their standard input. They answer it by a number, the peak; are told to go on by
-// another work; and answer that by a tally.
+// work is the instruction that the callers' process reads from standard input. The process responds
+// with the peak throughput, waits for a second work as the signal to continue, and responds to that
+// with a tally.
 type work struct {
 	Addrs    []string
 	Clients  int
 	Callers  int
-	Size     int // of what each writes
+	Size     int // bytes per write
 	Peak     time.Duration
 	Times    float64
 	Length   time.Duration
 	Patience time.Duration
 }
 
-// call is the callers' main.
+// call is the main function of the callers' process.
 func call(in io.Reader, out io.Writer) error {
 	yield()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	told := make(chan work)
 	go func() {
-		defer cancel() // whoever started this process is gone
+		defer cancel() // the parent process has exited
 		for dec := json.NewDecoder(in); ; {
 			var w work
 			if dec.Decode(&w) != nil {
@@ -66,7 +68,7 @@ func call(in io.Reader, out io.Writer) error {
 		clients = append(clients, c)
 	}
 	value := make([]byte, w.Size)
-	closedLoop(ctx, clients, w.Callers, value, time.Second) // a warm cell
+	closedLoop(ctx, clients, w.Callers, value, time.Second) // warm up the cell
 	peak := closedLoop(ctx, clients, w.Callers, value, w.Peak)
 	if err := answer.Encode(peak); err != nil {
 		return err
@@ -79,7 +81,7 @@ func call(in io.Reader, out io.Writer) error {
 	return answer.Encode(openLoop(ctx, clients, w.Times*peak, value, w.Length, w.Patience))
 }
 
-// callers are that process, as seen from the nodes'.
+// callers is the nodes' handle on the callers' process.
 type callers struct {
 	cmd  *exec.Cmd
 	told *json.Encoder
@@ -88,7 +90,8 @@ type callers struct {
 	work work
 }
 
-// startCallers has them measure the peak. They are killed when ctx ends, and end by themselves when this process does.
+// startCallers starts the callers' process and returns the peak throughput that it measures. The
+// process is killed when ctx is done, and exits by itself when this process exits.
 func startCallers(ctx context.Context, w work) (*callers, float64, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -122,7 +125,7 @@ func startCallers(ctx context.Context, w work) (*callers, float64, error) {
 	return c, peak, nil
 }
 
-// overload has them offer too much.
+// overload makes the callers overload the cell, and returns their tally.
 func (c *callers) overload() (*tally, error) {
 	t := &tally{}
 	err := c.told.Encode(c.work)
@@ -139,7 +142,8 @@ func (c *callers) end() error {
 
 func key(i int) string { return fmt.Sprintf("/load/k%d", i%1000) }
 
-// closedLoop has callers write as fast as they are answered, and gives their writes in a second.
+// closedLoop makes each caller write again as soon as its last write returns. It returns the writes
+// per second.
 func closedLoop(ctx context.Context, clients []*chubby.Client, callers int, value []byte, length time.Duration) float64 {
 	ctx, cancel := context.WithTimeout(ctx, length)
 	defer cancel()
@@ -158,24 +162,24 @@ func closedLoop(ctx context.Context, clients []*chubby.Client, callers int, valu
 	return float64(done.Load()) / length.Seconds()
 }
 
-// tally is what became of the calls.
+// tally counts the outcomes of the calls.
 type tally struct {
 	Offered             int
 	Done, Refused, Late times
-	Wrong               int    // answers that are none of these
-	Example             string // one of them
+	Wrong               int    // calls with any other outcome
+	Example             string // one such outcome
 }
 
 const (
-	// outstandingMax bounds the callers that wait. Beyond it calls are not made, so that a cell that refuses nothing takes no
-	// more memory than this machine has.
+	// outstandingMax limits the calls in flight. Further calls are skipped, so that a cell that
+	// rejects nothing cannot exhaust this machine's memory.
 	outstandingMax = 100_000
 	loopTick       = time.Millisecond
 )
 
-// openLoop has calls begin at a rate that does not depend on how the earlier ones fare. None is repeated.
+// openLoop starts calls at a fixed rate, regardless of how earlier calls fare. No call is retried.
 func openLoop(ctx context.Context, clients []*chubby.Client, rate float64, value []byte, length, patience time.Duration) *tally {
-	const shards = 64 // of the tally, so that callers do not wait for each other
+	const shards = 64 // shards of the tally, to avoid lock contention between callers
 	var parts [shards]struct {
 		sync.Mutex
 		tally
@@ -194,7 +198,8 @@ func openLoop(ctx context.Context, clients []*chubby.Client, rate float64, value
 		room := int(outstandingMax - waiting.Load())
 		n := min(int(rate*elapsed.Seconds())-offered, room, int(rate/10))
 		waiting.Add(int64(n))
-		// One for all who begin now, so that the callers cost less than what they call. It ends by itself.
+		// All calls of this batch share one context, to keep the callers cheaper than the cell. The
+		// context expires by itself.
 		callCtx, cancel := context.WithTimeout(ctx, patience)
 		context.AfterFunc(callCtx, cancel)
 		for range n {

@@ -1,12 +1,13 @@
-// Load offers a cell many times what it can do, and tells what it still does: goodput beside the peak, how soon the rest is
-// refused, how much memory it takes, and whether sessions and locks live through it.
+// Load overloads a cell with many times its capacity. It reports the goodput compared with the
+// peak, how quickly excess calls are rejected, the memory use, and whether sessions and locks
+// survive.
 //
 // Usage, from the root of the repository:
 //
 //	go -C internal/test/robust run ./load [-times 10] [-for 60s] [-clients 3] ...
 //
-// The nodes, three in one process, talk TCP over the loopback and sync every write. The callers are another process, with a
-// lower priority. The exit status is 1 if a bound is missed.
+// Three nodes run in one process, use TCP over loopback and sync every write. The callers run in
+// another process with a lower priority. The exit status is 1 if a limit is exceeded.
 package main
 
 import (
@@ -80,7 +81,7 @@ func run(ctx context.Context, o options) (err error) {
 
 	ctx, cancel := context.WithTimeout(ctx, o.peak+o.length+o.patience+2*time.Minute)
 	defer cancel()
-	heap := watchHeap() // from here on, so that what nodes remember of the past is counted on both sides
+	heap := watchHeap() // started here, so that the history that nodes keep counts in both measurements
 	calling, peak, err := startCallers(ctx, work{
 		Addrs: c.addrs, Clients: o.clients, Callers: o.callers, Size: o.size, Peak: o.peak, Times: o.times, Length: o.length, Patience: o.patience,
 	})

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// times counts measured times in buckets that are 5 % wide, so that millions take no memory. The zero value is empty.
+// times is a histogram of durations with buckets that are 5 % wide, so its size is constant. The
+// zero value is empty.
 type times struct {
 	Count   int
 	Most    time.Duration
@@ -35,7 +36,7 @@ func (t *times) merge(o *times) {
 	t.Most = max(t.Most, o.Most)
 }
 
-// at is a quantile, at most 5 % too long; 0 if there is none.
+// at returns quantile q, overestimated by at most 5 %, or 0 if the histogram is empty.
 func (t *times) at(q float64) time.Duration {
 	left := int(math.Ceil(q * float64(t.Count)))
 	for i, n := range t.Buckets {
@@ -46,7 +47,7 @@ func (t *times) at(q float64) time.Duration {
 	return t.Most
 }
 
-// heapWatch looks at what heap and stacks of this process take.
+// heapWatch samples the heap and stack memory of this process.
 type heapWatch struct {
 	over chan struct{}
 	most atomic.Uint64

@@ -4,5 +4,5 @@ package main
 
 import "syscall"
 
-// yield lets the nodes have the processor when both want it.
+// yield lowers this process's priority, so that the nodes get the CPU first.
 func yield() { _ = syscall.Setpriority(syscall.PRIO_PROCESS, 0, 10) }

@@ -11,8 +11,8 @@ import (
 // Never is the return time of a call whose outcome is unknown: it may happen at any time after its beginning.
 const Never = int64(1000 * time.Hour)
 
-// Linear is O1: the calls can be put in one order in which each happens between its beginning and its end and answers as
-// the model says. An undecided check is wrong too: the history is too long then. picture draws what does not fit.
+// Linear is O1: the history is linearizable with respect to the model. A check that stays undecided
+// also fails, because it means that the history is too long. picture visualizes a violation.
 func Linear(name string, m porcupine.Model, history []porcupine.Operation, patience time.Duration) (wrong []string, picture func(io.Writer) error) {
 	result, info := porcupine.CheckOperationsVerbose(m, history, patience)
 	picture = func(w io.Writer) error { return porcupine.Visualize(m, info, w) }
@@ -25,24 +25,26 @@ func Linear(name string, m porcupine.Model, history []porcupine.Operation, patie
 	return nil, nil
 }
 
-// Accounts is how many files the transactions of Bank move something between.
+// Accounts is the number of files between which the transactions of Bank transfer money.
 const Accounts = 3
 
-// Transfer moves one from an account to another if both hold what the caller expects. A Transfer between the same accounts
-// only looks.
+// Transfer moves one unit between two accounts if both have the balance that the caller expects. A
+// Transfer from an account to itself only reads.
 type Transfer struct {
 	From, To int
 	Expected [Accounts]int
 }
 
-// Balance is the answer: whether it was done, and what all accounts held before, or after if it was.
+// Balance is the result of a Transfer: whether it was applied, and the balances of all accounts
+// afterwards.
 type Balance struct {
-	Unknown bool // it may have happened, or may yet
+	Unknown bool // the transfer may have been applied, or may be applied later
 	Done    bool
 	Values  [Accounts]int
 }
 
-// Bank is the model of transactions over several files. Each starts with start.
+// Bank returns the model of transactions over several files. Each account begins with the balance
+// start.
 func Bank(start int) porcupine.Model {
 	m := porcupine.NondeterministicModel{
 		Init: func() []any {

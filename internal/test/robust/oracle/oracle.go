@@ -1,7 +1,8 @@
-// Package oracle judges what was seen of a cell. Each oracle is a pure function over a record, returns what is wrong in
-// sentences, and returns nothing when all is well. The names O1 to O8 are those of docs/internals/testing.md.
+// Package oracle checks recorded observations of a cell. Each oracle is a pure function of a
+// recording. It returns a sentence for each violation, and nothing if there is none. The names O1
+// to O8 are those of docs/internals/testing.md.
 //
-// Times are durations since the start of the record, on one clock that all recorders share.
+// Times are durations since the start of the recording, on one clock that all recorders share.
 package oracle
 
 import (
@@ -18,8 +19,9 @@ type Holding struct {
 	Epoch      uint64
 	Generation uint64
 	Called     time.Duration // when the lock call began
-	Granted    time.Duration // when it returned
-	// Alive is when the holder last saw the lock's context alive, by a clock that can be trusted; 0 if it never did.
+	Granted    time.Duration // when the lock call returned
+	// Alive is when the holder last saw the lock's context alive while its clock was reliable, or 0
+	// if it never did.
 	Alive time.Duration
 }
 
@@ -31,13 +33,14 @@ func (h Holding) String() string {
 	return fmt.Sprintf("%s %s of %s, generation %d, from %v, alive at %v", mode, h.Path, h.Who, h.Generation, h.Granted, h.Alive)
 }
 
-// Exclusion is O3: an exclusive holder and another one of the same lock never both believe that they hold it. What a
-// holder sees alive at one moment it has held ever since the grant.
+// Exclusion is O3: an exclusive holder and another holder of the same lock never believe at the
+// same time that they hold it. A holder that sees its context alive has held the lock ever since
+// the grant.
 func Exclusion(list []Holding) (wrong []string) {
 	list = slices.DeleteFunc(slices.Clone(list), func(h Holding) bool { return h.Alive < h.Granted || h.Alive == 0 })
 	slices.SortStableFunc(list, func(a, b Holding) int { return cmp.Compare(a.Granted, b.Granted) })
-	longest := make(map[string]Holding)   // by path: who believed longest
-	exclusive := make(map[string]Holding) // of the exclusive ones
+	longest := make(map[string]Holding)   // by path: the holder that believed until the latest time that it held the lock
+	exclusive := make(map[string]Holding) // the same, among exclusive holders
 	for _, h := range list {
 		before := longest[h.Path]
 		if h.Shared {
@@ -56,8 +59,8 @@ func Exclusion(list []Holding) (wrong []string) {
 	return wrong
 }
 
-// Generations is O4: of two grants of a path, one after the other, the later has the greater generation. Shared holders of
-// one generation have the same.
+// Generations is O4: of two consecutive grants of a path, the later one has the greater generation.
+// Shared holders may have the same generation.
 func Generations(list []Holding) (wrong []string) {
 	byPath := make(map[string][]Holding)
 	for _, h := range list {
@@ -69,7 +72,8 @@ func Generations(list []Holding) (wrong []string) {
 	for _, holdings := range byPath {
 		called := slices.SortedFunc(slices.Values(holdings), func(a, b Holding) int { return cmp.Compare(a.Called, b.Called) })
 		granted := slices.SortedFunc(slices.Values(holdings), func(a, b Holding) int { return cmp.Compare(a.Granted, b.Granted) })
-		// The newest of all, and of all exclusive ones, that were granted before the next call.
+		// The newest grant and the newest exclusive grant that completed before the next call
+		// began.
 		var newest, exclusive Holding
 		for _, h := range called {
 			for len(granted) > 0 && granted[0].Granted < h.Called {
@@ -91,17 +95,18 @@ func Generations(list []Holding) (wrong []string) {
 	return wrong
 }
 
-// Access is one request to a counter that a fence protects, in the order in which it came.
+// Access is one request to a counter that is protected by a fence. Accesses are listed in arrival
+// order.
 type Access struct {
 	Path       string
 	Generation uint64
-	Write      bool // of Value; else a read that found Value
+	Write      bool // true for a write of Value, false for a read that returned Value
 	Refused    bool
 	Value      int
 }
 
-// Fenced is O2: the resource refuses exactly those who are older than what it was shown, and so nobody who adds one to what
-// he read undoes another's step.
+// Fenced is O2: the resource rejects exactly the requests whose fencing token is older than one
+// that it has seen, so no read-modify-write increment overwrites another.
 func Fenced(list []Access) (wrong []string) {
 	newest, value := make(map[string]uint64), make(map[string]int)
 	for i, a := range list {
@@ -125,15 +130,16 @@ func Fenced(list []Access) (wrong []string) {
 	return wrong
 }
 
-// Count is what became of a file to which callers added one at a time.
+// Count records the outcomes of increments of one file, and its final value.
 type Count struct {
 	Path    string
-	Answers []int64 // of those that were done
-	Perhaps int     // whose outcome is unknown
+	Answers []int64 // the results of the acknowledged increments
+	Perhaps int     // the number of increments with an unknown outcome
 	End     int64
 }
 
-// Once is O5: every call that was acknowledged happened once, every uncertain one at most once, and no other.
+// Once is O5: every acknowledged call took effect exactly once, every uncertain call at most once,
+// and no other call took effect.
 func Once(c Count) (wrong []string) {
 	seen := make(map[int64]bool)
 	for _, a := range c.Answers {
@@ -148,14 +154,14 @@ func Once(c Count) (wrong []string) {
 	return wrong
 }
 
-// Sight is a look at the state of one node.
+// Sight is one observation of a node's state.
 type Sight struct {
 	Node        string
 	Epoch       uint64
 	Index, Hash uint64
 }
 
-// States is O7: nodes that applied the same have the same state.
+// States is O7: nodes that have applied the same log entries have the same state.
 func States(list []Sight) (wrong []string, compared int) {
 	type place struct{ epoch, index uint64 }
 	first := make(map[place]Sight)

@@ -6,21 +6,22 @@ import (
 	"strings"
 )
 
-// Change is all that one revision changed where a watch looks, in order.
+// Change lists, in order, the changes that one revision made within the scope of a watch.
 type Change struct {
 	Revision uint64
 	What     string
 }
 
-// Watch is what one watch was told, until it ended.
+// Watch records the events that one watch received until it stopped.
 type Watch struct {
 	Who     string
-	From    uint64 // it must tell of everything from this revision on
+	From    uint64 // the watch must report every change from this revision on
 	Changes []Change
 }
 
-// Watches is O6: watches of the same place that cover the same revisions tell the same, in order, each change once, and all
-// that was acknowledged. written has a path, or another part of What, by revision.
+// Watches is O6: watches of the same path report the same changes for the revisions that both
+// cover. They report changes in order and only once, and miss no acknowledged write. written maps a
+// revision to a path or another substring of What.
 func Watches(list []Watch, written map[uint64]string) (wrong []string) {
 	all := make(map[uint64]string)
 	for _, w := range list {

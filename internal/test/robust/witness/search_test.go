@@ -13,19 +13,19 @@ var (
 	most = flag.Int("most", 150_000_000, "states at most, which takes 24 bytes for each")
 )
 
-// outcome is what a search came to.
+// outcome is the result of a search.
 type outcome struct {
 	states, steps int
-	whole         bool   // nothing was left out
-	wrong         string // with the way there; "" = nothing
+	whole         bool   // the search covered every state
+	wrong         string // the violation and the steps that lead to it; "" = none
 }
 
 var seed = maphash.MakeSeed()
 
 func sum(w world) uint64 { return maphash.Comparable(seed, w) | 1 }
 
-// table keeps 63 bits of each state, and of the one before it: of a hundred million states two
-// share theirs with a chance of 1 in 2000.
+// table stores a 63-bit hash of each state and of its predecessor. Among a hundred million states,
+// the chance of a collision is 1 in 2000.
 type table struct {
 	key, from []uint64
 	n         int
@@ -60,7 +60,7 @@ func (t *table) slot(k uint64) int {
 	return i
 }
 
-// search walks through all states that can be reached, nearest first, and stops at a broken one.
+// search visits all reachable states breadth first, and stops at the first violation.
 func search(m model) (o outcome) {
 	seen := newTable(1 << 18)
 	begin := first()
@@ -95,7 +95,7 @@ func search(m model) (o outcome) {
 	return o
 }
 
-// way tells how a state comes about.
+// way describes the steps that lead to a state.
 func way(m model, seen *table, bad uint64) string {
 	var path []uint64
 	for k := bad; k != 0; k = seen.from[seen.slot(k)] {
@@ -116,7 +116,7 @@ func way(m model, seen *table, bad uint64) string {
 	return b.String()
 }
 
-// check searches m, and compares with what is expected of it: "" for nothing wrong.
+// check searches m and requires the violation want, or no violation if want is "".
 func check(t *testing.T, m model, want string) {
 	t.Helper()
 	o := search(m)
