@@ -14,7 +14,7 @@ import (
 	"github.com/chubbygo/chubby/internal/test/robust/oracle"
 )
 
-// inflict does one fault from its beginning to its end.
+// inflict injects one fault and returns when the fault is over.
 func (r *run) inflict(f Fault) {
 	r.begun.Add(1)
 	r.underWay.Add(1)
@@ -57,7 +57,7 @@ func (r *run) inflict(f Fault) {
 
 func (r *run) breakNetwork(f Fault) bool {
 	n := r.plan.Nodes
-	at := func(i int) int { return (f.Node + i) % n } // the nodes in a circle that begins with the one concerned
+	at := func(i int) int { return (f.Node + i) % n } // the i-th node after the affected one, wrapping around
 	name := func(i int) string { return fmt.Sprint("n", i) }
 	both := func(a, b int) {
 		r.cell.Cut(a, b)
@@ -106,7 +106,7 @@ func (r *run) breakNetwork(f Fault) bool {
 	case Drip:
 		r.net.Drip(int(f.Amount), time.Millisecond)
 	case Reset, HalfOpen:
-		r.net.Drip(16, time.Millisecond) // so that much is under way
+		r.net.Drip(16, time.Millisecond) // so that a lot of data is in flight
 		time.Sleep(20 * time.Millisecond)
 		for i := 1; i <= n; i++ {
 			other := name(at(i))
@@ -140,7 +140,7 @@ func (r *run) turnClock(f Fault) bool {
 	return true
 }
 
-const votersMost = 7 // of a cell: one more stays a member without a vote
+const votersMost = 7 // the most voters in a cell; a further member stays a nonvoter
 
 // breakNode breaks one node and brings it back.
 func (r *run) breakNode(f Fault) bool {
@@ -192,7 +192,7 @@ func (r *run) breakNode(f Fault) bool {
 	r.cell.SetFree(i, math.MaxInt64)
 	r.cell.Resume(i)
 	if f.Kind == Pause {
-		// By its own clock, all that was promised before it stood still is over after a lease.
+		// After one lease by the node's own clock, everything granted before the pause has expired.
 		r.excuse(id, r.slow(r.plan.Lease))
 	}
 	if n := r.cell.Node(i); r.cell.Index(n) < 0 || n.Err() != nil || f.Kind == DiskError {
@@ -201,7 +201,8 @@ func (r *run) breakNode(f Fault) bool {
 	return done
 }
 
-// alone waits until no node is broken, and keeps others from breaking one until the function it returns is called.
+// alone waits until no node is broken, and keeps other faults from breaking a node until done is
+// called.
 func (r *run) alone() (done func()) {
 	r.changes <- struct{}{}
 	for range cap(r.whole) {
@@ -225,13 +226,13 @@ func (r *run) awaitEnd(i int, most time.Duration) bool {
 	}
 }
 
-// killed ends a node whose disk was taken from it, without a word to anybody.
+// killed stops a node whose disk has been cut off, without notifying its peers.
 func (r *run) killed(i int, s *seat) {
 	s.hooks.Abrupt.Store(true)
 	r.cell.Stop(i)
 }
 
-// endAt has a node lose its disk at a storage step, and ends it.
+// endAt crashes or kills a node at a storage step.
 func (r *run) endAt(f Fault, s *seat) bool {
 	t := &trap{
 		step: f.Step, after: f.Kind == CrashAfter || f.Kind == KillAfter, kills: f.Kind == KillAt || f.Kind == KillAfter,
@@ -246,7 +247,7 @@ func (r *run) endAt(f Fault, s *seat) bool {
 	}
 	t.left.Store(f.Amount)
 	s.trap.Store(t)
-	if f.Step != "log" { // which come by themselves
+	if f.Step != "log" { // log writes need no trigger, but the other steps do
 		t.left.Store(1)
 		ctx, cancel := context.WithTimeout(context.Background(), f.For)
 		defer cancel()
@@ -266,7 +267,7 @@ func (r *run) endAt(f Fault, s *seat) bool {
 	}
 	s.trap.Store(nil)
 	select {
-	case <-t.sprung: // at the last moment
+	case <-t.sprung: // the trap fired at the last moment
 		end()
 		return true
 	default:
@@ -274,10 +275,13 @@ func (r *run) endAt(f Fault, s *seat) bool {
 	}
 }
 
-// replace takes the disk of node i away and brings the node back as a new member. The others remove the old one before that, if
-// first is set; else the fresh node comes as it was started the first time, and one call puts it in its place. As a careful operator
-// does, it begins by looking whether all others have what the cell has: who was cut off while members came does not know them,
-// and cannot vote for them before somebody who does is back.
+// replace wipes the disk of node i and brings the node back as a new member. If first is set, the
+// other members remove the old member beforehand. Otherwise the node restarts with its original
+// options, and one call puts it in the old member's place.
+//
+// Like a careful operator, replace first waits until all other nodes have caught up. A node that
+// was cut off while members joined does not know them, and cannot vote for them until a node that
+// knows them is back.
 func (r *run) replace(i int, first bool) bool {
 	id := fmt.Sprint("n", i)
 	r.mu.Lock()
@@ -285,7 +289,7 @@ func (r *run) replace(i int, first bool) bool {
 	r.mu.Unlock()
 	r.insist("a read at each node", func(ctx context.Context) error {
 		for _, n := range r.cell.Nodes() {
-			if _, err := n.Get(ctx, account(0)); err != nil { // it waits until this node has what the cell has
+			if _, err := n.Get(ctx, account(0)); err != nil { // the read waits until this node has caught up
 				return err
 			}
 		}
@@ -301,7 +305,7 @@ func (r *run) replace(i int, first bool) bool {
 		r.insist("put the fresh "+id+" in its place", func(ctx context.Context) error {
 			err := r.cell.Node(via).ReplaceMember(ctx, id, nil)
 			if errors.Is(err, chubby.ErrConflict) && r.cell.Node(i).Status().Ready {
-				return nil // an earlier call did it, and did not hear so
+				return nil // an earlier call succeeded, but its response was lost
 			}
 			return err
 		})
@@ -313,7 +317,8 @@ func (r *run) replace(i int, first bool) bool {
 	return true
 }
 
-// succeed has the others remove node i, which is down, and a new member with an empty disk ask for its place.
+// succeed removes node i, which is down, from the cell, and restarts it as a new member with an
+// empty disk.
 func (r *run) succeed(i int) (ok bool) {
 	r.awaitDiskUnneeded(i)
 	id, via := fmt.Sprint("n", i), (i+1)%r.plan.Nodes
@@ -329,7 +334,7 @@ func (r *run) succeed(i int) (ok bool) {
 	return ok
 }
 
-// insist tries until f succeeds. Other faults go on meanwhile.
+// insist retries f until it succeeds. Other faults continue meanwhile.
 func (r *run) insist(what string, f func(context.Context) error) (ok bool) {
 	for start := time.Now(); ; time.Sleep(200 * time.Millisecond) {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -360,7 +365,7 @@ func (r *run) awaitVote(via int, id string) bool {
 	})
 }
 
-// office is what operators and callers do, whatever else is going on.
+// office runs an action of an operator or a caller, regardless of other faults in progress.
 func (r *run) office(f Fault) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()

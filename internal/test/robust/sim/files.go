@@ -25,7 +25,7 @@ const (
 func account(i int) string { return fmt.Sprint("/bank/", i) }
 func counter(i int) string { return fmt.Sprint("/count/", i) }
 
-// prepare makes the files that callers find.
+// prepare creates the files that the callers use.
 func (r *run) prepare() {
 	ctx, n := context.Background(), r.cell.Leader()
 	for i := range oracle.Accounts {
@@ -44,10 +44,12 @@ func (r *run) prepare() {
 	}
 }
 
-// lateNews is more than a client that only watches needs to notice that its member has gone without a word.
+// lateNews exceeds the time that a client which only watches needs to notice that its member is
+// unreachable.
 const lateNews = 30 * time.Second
 
-// finish reads what only the end tells.
+// finish checks that each observer has seen the last value, and records the final values of the
+// counters.
 func (r *run) finish() {
 	if e, err := r.cell.Leader().Get(context.Background(), hotCounter); err != nil {
 		r.fail("%v", err)
@@ -74,7 +76,7 @@ func (r *run) finish() {
 	}
 }
 
-// outcome sorts what a call came to, and counts it.
+// outcome classifies the result of a call, and counts it.
 func (r *run) outcome(err error) (done, uncertain bool) {
 	switch {
 	case err == nil:
@@ -89,7 +91,7 @@ func (r *run) outcome(err error) (done, uncertain bool) {
 	return false, false
 }
 
-// useFiles works on files, alone and together.
+// useFiles makes calls on single files and transactions on several.
 func (r *run) useFiles(ctx context.Context, rng *rand.Rand, place int) {
 	for i := 0; ctx.Err() == nil; i++ {
 		n := r.place(place)
@@ -115,7 +117,8 @@ func (r *run) useFiles(ctx context.Context, rng *rand.Rand, place int) {
 	}
 }
 
-// add puts one call into a history. Calls of unknown outcome may happen for ever.
+// add appends one call to a history. A call with an unknown outcome may take effect at any later
+// time.
 func (r *run) add(history *[]porcupine.Operation, call time.Duration, unknown bool, in, out any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -142,7 +145,7 @@ func (r *run) step(ctx context.Context, rng *rand.Rand, n *chubby.Client) {
 	}
 }
 
-// transfer looks at the accounts, and moves one from one of them to another if they have not changed.
+// transfer reads the accounts, and moves one unit between two of them if they have not changed.
 func (r *run) transfer(ctx context.Context, rng *rand.Rand, n *chubby.Client) {
 	var look []chubby.Op
 	for i := range oracle.Accounts {
@@ -187,7 +190,7 @@ func (r *run) transfer(ctx context.Context, rng *rand.Rand, n *chubby.Client) {
 func (r *run) file(ctx context.Context, rng *rand.Rand, n *chubby.Client, unique string) {
 	c := lincheck.FileCall{Path: fmt.Sprint("/file/", rng.IntN(filePaths)), Op: lincheck.FileOp(1 + rng.IntN(5)), New: unique, Delta: 1}
 	if rng.IntN(2) == 0 {
-		c.New = fmt.Sprint(rng.IntN(5)) // something that Add and CompareAndSwap can meet
+		c.New = fmt.Sprint(rng.IntN(5)) // a small number, so that Add and CompareAndSwap can succeed
 	}
 	c.Old = fmt.Sprint(rng.IntN(5))
 	start, value := r.now(), ""
@@ -219,7 +222,7 @@ func (r *run) file(ctx context.Context, rng *rand.Rand, n *chubby.Client, unique
 	case errors.Is(err, chubby.ErrConflict), errors.Is(err, chubby.ErrNotNumber):
 		a.Refused = true
 	default:
-		return // certainly not done: if it was all the same, the history does not fit
+		return // certainly not applied; if it was applied anyway, the linearizability check fails
 	}
 	if !a.Unknown || c.Op != lincheck.Get {
 		r.add(&r.record.files, start, a.Unknown, c, a)

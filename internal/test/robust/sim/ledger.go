@@ -16,15 +16,15 @@ const (
 	ledgerHot = "/hot"    // a file that is written and read all the time, so that caches have it
 )
 
-// ledger records what the programs of a fleet were told, and checks each later answer against that.
-// It is safe for concurrent use.
+// ledger records the results that the programs of a fleet received, and checks each later result
+// against them. It is safe for concurrent use.
 type ledger struct {
 	errorf func(format string, args ...any)
 
 	mu          sync.Mutex
 	lossAllowed bool // the cell may lose its contents, and nodes may stop
 	era         int  // grows with each change of lossAllowed; only calls within one era are checked
-	split       bool // the store of the witness went back, so that two nodes may lead
+	split       bool // the witness's store was rolled back, so two nodes may lead
 	writes      int
 	acked       []string // paths below ledgerDir
 	revision    uint64   // the newest acknowledged revision of ledgerHot
@@ -110,9 +110,9 @@ func (l *ledger) checkWrites(ctx context.Context, p *process) error {
 	return p.node.Check(ctx)
 }
 
-// leadService is the work of the service's leader, until ctx ends. No other live process may lead
-// meanwhile, and a resource must accept the sequencer. Both rules hold even if the contents are
-// lost.
+// leadService is the work of the service's leader, until ctx is done. No other live process may
+// lead meanwhile, and a resource must accept the fencing token. Both rules hold even if the cell's
+// contents are lost.
 func (l *ledger) leadService(ctx context.Context, p *process, s chubby.Sequencer) {
 	l.mu.Lock()
 	judged := !l.split && !p.link.dead.Load()

@@ -12,22 +12,22 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// loadKinds are the faults of a process that shares its processor with a busy service. They destroy
-// nothing, and must keep no dead holder's lock shut.
+// loadKinds are the faults of a process that shares its CPU with a busy service. They destroy
+// nothing, and must not keep a dead holder's lock from being released.
 var loadKinds = []Kind{Starved, CPULimit, ShortPauses}
 
-// leasesToMove is after how many leases, in which the cell takes writes, a dead holder's lock must
-// have moved.
+// leasesToMove is the number of leases within which a dead holder's lock must be released. Only
+// time in which the cell accepts writes counts.
 const leasesToMove = 3
 
-// stutter stops and resumes a process as one of loadKinds does, until ctx ends. Timeouts can grow
-// only to a part of the lease, so a cell with a short lease gets less load.
+// stutter pauses and resumes a process in the pattern of one of loadKinds, until ctx is done.
+// Timeouts can grow only to a fraction of the lease, so a cell with a short lease gets less load.
 func stutter(ctx context.Context, rng *rand.Rand, kind Kind, lease time.Duration, stop, resume func()) {
 	share := time.Duration(50 + rng.IntN(31)) // per cent of the time that a CPU limit takes
 	for ctx.Err() == nil {
 		var stands, runs time.Duration
 		switch kind {
-		case Starved: // With a lease of 12 s, a turn of up to ten busy goroutines.
+		case Starved: // With a lease of 12 s, this is like waiting behind up to ten busy goroutines.
 			stands, runs = lease/120+upTo(rng, lease/120), time.Millisecond
 		case CPULimit:
 			stands, runs = share*time.Millisecond, (100-share)*time.Millisecond
@@ -41,18 +41,19 @@ func stutter(ctx context.Context, rng *rand.Rand, kind Kind, lease time.Duration
 	}
 }
 
-// lockJudge watches the lock of a holder that has just died.
+// lockJudge checks that the lock of a holder that has just died is released in time.
 type lockJudge struct {
 	lease time.Duration
 	write func(context.Context) error
-	// look reports where the lock is. Both results are false if that is not known.
+	// look reports whether the dead holder still has the lock or has lost it. Both results are
+	// false if that is unknown.
 	look func(context.Context) (stays, moved bool)
-	// renewed reports whether, since its last call, leases may rightly have begun anew.
+	// renewed reports whether leases may legitimately have been extended since its last call.
 	renewed func() bool
 }
 
-// await returns when the lock has moved, or ctx has ended. It returns an error if the lock stays
-// for leasesToMove. Only time counts in which the cell takes writes.
+// await returns when the lock has moved or ctx is done. It returns an error if the dead holder
+// keeps the lock for leasesToMove leases. Only time in which the cell accepts writes counts.
 func (j lockJudge) await(ctx context.Context) (moved bool, err error) {
 	var served time.Duration
 	for died := time.Now(); ctx.Err() == nil; {
@@ -89,15 +90,15 @@ func (r *run) loadNode(ctx context.Context, f Fault, kind Kind, i int) {
 	stutter(ctx, rand.New(rand.NewPCG(uint64(f.For), uint64(i))), kind, r.plan.Lease, stop, func() { r.cell.Resume(i) })
 }
 
-// judgeDeadHolder lets a dialled client take a lock and die, and reports whether the lock moved
-// before ctx ended.
+// judgeDeadHolder lets a remote client take a lock and die, and reports whether the lock moved
+// before ctx was done.
 func (r *run) judgeDeadHolder(ctx context.Context, path string, renewed func() bool) (moved bool) {
 	host := r.net.Host("doomed")
 	holder, err := r.dialWith(ctx, "doomed", host, 0, r.plan.Nodes, func(o *chubby.DialOptions) { o.CacheBytes = 0 })
 	if err != nil {
-		return false // strangers may have the members' addresses
+		return false // nodes of another cell may have the members' addresses
 	}
-	// If only a stranger has answered, the client is in a cell without this file.
+	// If only a node of another cell has responded, the client is in a cell without this file.
 	if _, err = holder.Get(ctx, account(0)); err == nil {
 		_, err = holder.Lock(ctx, path)
 	}
@@ -125,9 +126,9 @@ func (r *run) judgeDeadHolder(ctx context.Context, path string, renewed func() b
 	return moved
 }
 
-// killHolders judges one dead holder after the other, beside all faults. An election may renew the
-// leases if another fault than load came with it, because that may have killed the cell leader or
-// kept its successor from reaching it.
+// killHolders kills one lock holder after the other and checks that its lock moves, concurrently
+// with all faults. An election may extend the leases if a fault other than load came with it,
+// because that fault may have killed the Raft leader or cut it off from its successor.
 func (r *run) killHolders(ctx context.Context) {
 	term, harmed := r.term(), false
 	renewed := func() bool {
@@ -141,7 +142,7 @@ func (r *run) killHolders(ctx context.Context) {
 	}
 }
 
-// isHarmless reports whether a fault leaves each cell leader alive and within reach of its successor.
+// isHarmless reports whether a fault leaves each Raft leader alive and reachable by its successor.
 func isHarmless(k Kind) bool {
 	switch k {
 	case Starved, CPULimit, ShortPauses, Load, Transfer, Snapshot, Latency, ClientCut, ClockRate, Burst, Crowd:
@@ -150,7 +151,7 @@ func isHarmless(k Kind) bool {
 	return false
 }
 
-// loadAllNodes lets a holder die while all nodes are under load, and the cell leader hands over
+// loadAllNodes lets a holder die while all nodes are under load, and the Raft leader hands over
 // every few seconds. The cell must take writes, and the lock must move.
 func (r *run) loadAllNodes(f Fault) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*r.plan.Lease+r.plan.settle())
@@ -183,8 +184,8 @@ func loadProcess(kind Kind) transientFault {
 
 const defaultLease = 12 * time.Second
 
-// killLeaderUnderLoad cuts the power of the elected process while all others are under load. The
-// cell may now bear no further failure, so that each pause is an election.
+// killLeaderUnderLoad cuts the power of the elected process while all other processes are under
+// load. The cell may then tolerate no further failure, so that each pause causes an election.
 func (f *fleet) killLeaderUnderLoad() {
 	var victim *process
 	if !f.awaitCondition(func() bool {
@@ -215,7 +216,7 @@ func (f *fleet) killLeaderUnderLoad() {
 			next := f.ledger.serviceLeader()
 			return next == nil, next != nil && next != victim
 		},
-		renewed: func() bool { return false }, // The only cell leader that may have died did so at the start.
+		renewed: func() bool { return false }, // The only Raft leader that may have died did so at the start.
 	}.await(ctx)
 	for _, load := range loads {
 		load.stop()

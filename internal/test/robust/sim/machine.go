@@ -68,7 +68,7 @@ func (d lossyListener) Accept() (net.Conn, error) {
 }
 
 // lossyConn is a machine's end of a stream. After a large write is lost, nothing more gets through,
-// because TCP would resend that packet for ever.
+// because TCP would resend that packet forever.
 type lossyConn struct {
 	net.Conn
 	from  machine

@@ -78,7 +78,8 @@ func (r *run) overtakeSnapshot(f Fault) bool {
 	}
 	r.cell.Heal()
 	<-written
-	// If the node was down, a later snapshot is the delayed one. The fault lasts until that goes on.
+	// If the node was down, a later snapshot is the delayed one. The fault lasts until that
+	// snapshot continues.
 	s.linger.Store(false)
 	waitUntil(time.Minute, func() bool { return !s.waits.Load() })
 	time.Sleep(20 * time.Millisecond) // lets raft record the snapshot
@@ -93,7 +94,7 @@ func (r *run) overtakeSnapshot(f Fault) bool {
 }
 
 // delaySnapshot keeps a node's own snapshot from its disk until a newer state has come from the
-// cell leader, for at most 5 s.
+// Raft leader, for at most 5 s.
 func (r *run) delaySnapshot(s *seat) {
 	s.waits.Store(true)
 	defer s.waits.Store(false)
@@ -281,7 +282,7 @@ func (r *run) overloadNewHome(f Fault) bool {
 			observes <- struct{}{}
 		}
 	})
-	var others []*chubby.Client // a dialled client for each member
+	var others []*chubby.Client // a remote client for each member
 	for i := range r.plan.Nodes {
 		c, err := r.dial(ctx, "filler", r.net.Host("filler"), i, 1)
 		if err != nil {

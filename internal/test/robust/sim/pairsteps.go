@@ -7,7 +7,7 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// flapLine breaks the line between the two nodes several times.
+// flapLine breaks the connection between the two nodes several times.
 func (f *fleet) flapLine() {
 	for range 1 + f.rng.IntN(5) {
 		f.net.Partition([]string{f.anyReplica().host})
@@ -22,7 +22,7 @@ func (f *fleet) flapLine() {
 // deleteRegister deletes the witness's value, as the docs demand after its store was restored.
 func (f *fleet) deleteRegister() {
 	f.register.replaceValue(nil)
-	time.Sleep(15 * time.Second) // the cell leader reads the register every 10 s
+	time.Sleep(15 * time.Second) // the Raft leader reads the register every 10 s
 	f.maybeTestPromise()
 }
 
@@ -38,7 +38,7 @@ func (f *fleet) denyWrites() {
 	r.readOnly.Store(false)
 }
 
-// startOldDisk stops both nodes, sets one disk back to a copy from earlier terms, and starts that
+// startOldDisk stops both nodes, rolls one disk back to a copy from earlier terms, and starts that
 // node first. The other disk has all writes, and the register knows of a later term.
 func (f *fleet) startOldDisk() {
 	pair := shuffled(f.rng, f.replicas())
@@ -63,8 +63,9 @@ func (f *fleet) startOldDisk() {
 	f.healWithCures()
 }
 
-// setStoreBack restores the witness's store while one node goes on alone, and starts the other node
-// behind a broken line. Both may lead for a moment. Then the first reads the register, and stops.
+// setStoreBack rolls back the witness's store while one node continues alone, and starts the other
+// node behind a broken connection. Both nodes may lead for a moment. Then the first node reads the
+// register, and stops.
 func (f *fleet) setStoreBack() {
 	pair := shuffled(f.rng, f.replicas())
 	backup, _, _ := f.register.Load(context.Background()) // cannot fail, because the background faults are off

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// describeRepeat returns the command that runs one seed of a test again. It has each flag that was
-// given and decides how a run goes. The run repeats exactly only if this one was made by replay.
+// describeRepeat returns the command that reruns one seed of a test, with each given flag that
+// affects the run. The rerun is identical only if this run was made by replay.
 func describeRepeat(test, countFlag string, seed uint64) string {
 	command := "go -C internal/test/robust test ./sim"
 	if order := os.Getenv("REPLAY_SEED"); order != "" {

@@ -43,7 +43,8 @@ func (f *fleet) rolledOut(want int) bool {
 	})
 }
 
-// reconcile is one turn of a Deployment's controller. It reports whether it made or removed a pod.
+// reconcile is one pass of a Deployment's controller. It reports whether it created or removed a
+// pod.
 func (f *fleet) reconcile(want int, s strategy) bool {
 	var broken, old []*replica // pods of other versions that are unavailable, and available
 	current, currentAvailable := 0, 0
@@ -113,7 +114,7 @@ func (f *fleet) deployVersion(how ending) {
 	}
 }
 
-// restart starts a replica again, with another version, and waits until it is ready.
+// restart restarts a replica with another version, and waits until it is ready.
 func (f *fleet) restart(r *replica, how ending, v version) {
 	f.stop(r, how)
 	r.version = v

@@ -18,8 +18,8 @@ type step struct {
 	// noFaults is set if the step uses up all failures that the cell tolerates, so that no
 	// background fault may be added.
 	noFaults bool
-	// last is set if the step breaks an assumption of the library for good, so that the cell need
-	// not heal.
+	// last is set if the step permanently breaks an assumption of the library, so that the cell
+	// need not heal.
 	last bool
 }
 
@@ -100,7 +100,8 @@ func (f *fleet) update(how ending) {
 	f.deployVersion(how)
 }
 
-// updateWithSurge is the default update of a Deployment: a quarter more, and a quarter unavailable.
+// updateWithSurge is the default rolling update of a Deployment, with maxSurge and maxUnavailable
+// at 25 %.
 func (f *fleet) updateWithSurge() {
 	n := len(f.replicas())
 	f.newVersion()
@@ -121,7 +122,7 @@ func (f *fleet) undoCrashingVersion() {
 		f.restart(r, killed, good)
 		return
 	}
-	// The pods that crash use up the failures that the cell can bear.
+	// The pods that crash use up the failures that the cell tolerates.
 	f.stopFaults()
 	s := f.oneByOne(closed)
 	f.version = bad
@@ -139,7 +140,7 @@ func (f *fleet) undoMissingImage() {
 	f.rollOut(n, s)
 }
 
-// restartAll ends all replicas together. Cells without disks begin anew, empty.
+// restartAll stops all replicas together and restarts them. A diskless cell comes back empty.
 func (f *fleet) restartAll() {
 	all, how := f.replicas(), pick(f.rng, closed, killed, powerCut)
 	if isDiskless(f) {
@@ -160,7 +161,7 @@ func (f *fleet) toggleWitness() {
 	f.deployVersion(closed)
 	f.maybeTestPromise()
 	if f.version.witness && f.recoveredWithoutWitness {
-		f.healWithCures() // the register may have the value of the cell before
+		f.healWithCures() // the register may still hold the previous cell's value
 	}
 	if !f.version.witness && oneIn(f.rng, 2) {
 		f.addReplicas(1)
@@ -177,8 +178,8 @@ func (f *fleet) addReplicas(n int) {
 	f.awaitReady(made...)
 }
 
-// scaleReplicas changes the number of pods, sometimes by way of many more. The pods that go are
-// closed together.
+// scaleReplicas changes the number of pods, sometimes after scaling far up first. The removed pods
+// are closed together.
 func (f *fleet) scaleReplicas() {
 	sizes := []int{pick(f.rng, 2, 3, 3, 3, 4, 5, 7)}
 	if !f.config.secret && oneIn(f.rng, 5) {
@@ -234,7 +235,7 @@ func (f *fleet) dropCrashingGreen() {
 	f.removeReplicas(closed, green...)
 }
 
-// losePods loses one pod after the other. Each is replaced at once, and the next goes 20 s later.
+// losePods loses one pod every 20 s. Each pod is replaced at once.
 func (f *fleet) losePods() {
 	for range 1 + f.rng.IntN(3) {
 		next := time.Now().Add(20 * time.Second)
@@ -248,7 +249,7 @@ func (f *fleet) losePods() {
 	}
 }
 
-// loseMostPods takes the majority away, so that the pods must found a new cell. Sometimes one of
+// loseMostPods destroys the quorum, so that the pods must bootstrap a new cell. Sometimes one of
 // the new pods never gets a process.
 func (f *fleet) loseMostPods() {
 	f.ledger.allowDataLoss()
@@ -297,8 +298,8 @@ func (f *fleet) moveMember() {
 	f.maybeTestPromise()
 }
 
-// loseDisk starts a member again with an empty disk. The operator replaces it at once, or leaves
-// that to AutoReplace or to the advice of status.
+// loseDisk restarts a member with an empty disk. The operator replaces the member at once, leaves
+// that to AutoReplace, or follows the advice of chubby status.
 func (f *fleet) loseDisk() {
 	r := f.anyReplica()
 	f.stop(r, powerCut)
@@ -314,7 +315,7 @@ func (f *fleet) loseDisk() {
 	}
 }
 
-// useSpare loses a machine for good while a nonvoter waits.
+// useSpare loses a machine permanently while a nonvoter is available.
 func (f *fleet) useSpare() {
 	voters := f.replicas()
 	spare := &replica{version: f.version}
@@ -343,8 +344,7 @@ func (f *fleet) useSpare() {
 	f.maybeTestPromise()
 }
 
-// loseMostDisks takes the majority away for good. In a pair, the node that was alone loses its
-// disk.
+// loseMostDisks destroys the quorum permanently. In a pair, the node that ran alone loses its disk.
 func (f *fleet) loseMostDisks() {
 	all := shuffled(f.rng, f.replicas())
 	lost := all[:(len(all)+1)/2]

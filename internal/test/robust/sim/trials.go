@@ -17,11 +17,11 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// A trial is a sequence of events that no random mixture of faults makes often enough. Each cell
-// has one trial, after its faults are over and while its callers continue. So a failure in the
-// trial has no other cause, and the checks can be strict. At the end of a trial the cell is whole.
+// trials lists the scenarios: sequences of events that random faults produce too rarely. Each run
+// has one scenario, after its faults are over and while its callers continue. So a failure in the
+// scenario has no other cause, and the checks can be strict. A scenario leaves the cell healthy.
 //
-// A trial returns false if the moment that it waited for did not come.
+// A scenario returns false if the situation that it waited for did not occur.
 var trials = map[Kind]func(*run, Fault) bool{
 	NewVoter: (*run).dieBeforeVote,
 	Rolling:  (*run).replaceMachines,
@@ -56,7 +56,7 @@ func waitUntil(d time.Duration, condition func() bool) bool {
 }
 
 // dieBeforeVote kills half of the voters just before another member gets its vote. With the new
-// voter a majority and a leader are left, so no read may wait for ever for the dead voters.
+// voter, a quorum and a leader remain, so no read may wait forever for the dead voters.
 func (r *run) dieBeforeVote(f Fault) bool {
 	lead := r.leader()
 	if lead < 0 || lead >= r.plan.Nodes {
@@ -70,8 +70,8 @@ func (r *run) dieBeforeVote(f Fault) bool {
 	if !waitUntil(r.plan.settle(), func() bool { return membersByID(node)[id].WantsVote }) {
 		return false
 	}
-	// The leader gives the vote after three heartbeats in which the member has kept up, and leads
-	// for less than one when it hears no majority.
+	// The leader grants the vote after the member has kept up for three heartbeats, and steps down
+	// within one heartbeat of losing its quorum.
 	time.Sleep(r.plan.Heartbeat*3 - f.For%(r.plan.Heartbeat/2))
 	reads, stop := context.WithCancel(context.Background())
 	var readers sync.WaitGroup
@@ -133,8 +133,8 @@ func (r *run) replaceMachines(f Fault) bool {
 }
 
 // hangLoggers blocks the loggers of all programs, as a hanging disk or network would. The cell must
-// still elect another leader and answer. A holder must learn of the end of its lock before another
-// process gets the lock.
+// still elect another leader and respond. A holder must learn that it has lost its lock before
+// another process gets the lock.
 func (r *run) hangLoggers(f Fault) bool {
 	lead := r.leader()
 	if lead < 0 || lead >= r.plan.Nodes {
@@ -154,7 +154,7 @@ func (r *run) hangLoggers(f Fault) bool {
 	if err != nil {
 		return false
 	}
-	// The end of this lock is logged.
+	// The expiry of this lock is logged.
 	if _, err := c.Lock(ctx, path+"/short", chubby.MaxHold(100*time.Millisecond)); err != nil {
 		return false
 	}
@@ -205,7 +205,7 @@ func (r *run) hangLoggers(f Fault) bool {
 	return true
 }
 
-// blockLoggers blocks the loggers of these nodes and of all dialled clients, until end is called.
+// blockLoggers blocks the loggers of these nodes and of all remote clients, until end is called.
 func (r *run) blockLoggers(ids ...string) (end func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -232,8 +232,8 @@ func isDone(n *chubby.Node) bool {
 	}
 }
 
-// delayNameService makes the name service take 5 s for an answer, as it does when its first server
-// is down. A new client must still find the cell, and a restarted member must be back soon.
+// delayNameService makes DNS lookups take 5 s, as they do when the first DNS server is down. A new
+// client must still find the cell, and a restarted member must be back soon.
 func (r *run) delayNameService(f Fault) bool {
 	const late = 5 * time.Second
 	r.outside.nameDelay.Store(int64(late))
@@ -255,8 +255,8 @@ func (r *run) delayNameService(f Fault) bool {
 	return true
 }
 
-// closeAllAtOnce closes all members at the same moment and starts them again, one of them late. The
-// locks that their programs held must be free as soon as there is a cell leader.
+// closeAllAtOnce closes all members at the same moment and restarts them, one of them late. The
+// locks that their programs held must be free as soon as there is a Raft leader.
 func (r *run) closeAllAtOnce(f Fault) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -292,7 +292,7 @@ func (r *run) closeAllAtOnce(f Fault) bool {
 	return r.plan.Lease > bound // otherwise the locks would have been free soon in any case
 }
 
-// cutLine breaks the connection between one member and the cell leader, while both reach the other
+// cutLine breaks the connection between one member and the Raft leader, while both reach the other
 // members. The member's program must continue.
 func (r *run) cutLine(f Fault) bool {
 	lead := r.leader()
@@ -329,9 +329,9 @@ func (r *run) cutLine(f Fault) bool {
 	return true
 }
 
-// dropLargePackets drops every large message that the cell leader sends, as a route with a wrong
+// dropLargePackets drops every large message that the Raft leader sends, as a route with a wrong
 // MTU does. The leader's heartbeats still arrive. The other members must not wait for this leader
-// for ever.
+// forever.
 func (r *run) dropLargePackets(f Fault) bool {
 	lead := r.leader()
 	if lead < 0 || lead >= r.plan.Nodes {
@@ -400,8 +400,8 @@ func (r *run) stallHomeMember(f Fault) bool {
 	return true
 }
 
-// setDiskBack replaces a member's disk with an older copy, after writes that only a bare majority
-// has. That disk must not vote, because it could form a majority that lacks these writes.
+// setDiskBack replaces a member's disk with an older copy, after writes that only a bare quorum
+// has. That disk must not vote, because it could form a quorum that lacks these writes.
 func (r *run) setDiskBack(f Fault) bool {
 	lead := r.leader()
 	if lead < 0 || lead >= r.plan.Nodes {

@@ -175,15 +175,15 @@ func (r *run) awaitDiskUnneeded(i int) {
 	}
 }
 
-// awaitPairRedundant waits until either node of a pair may fail.
+// awaitPairRedundant waits until the pair tolerates the failure of either node.
 func (r *run) awaitPairRedundant() {
 	if r.register == nil {
 		return
 	}
 	r.register.clearFaults()
-	time.Sleep(10 * time.Second) // a call that hangs may keep its node from asking again for so long
-	// The register alone does not tell: its value may be that of a witness which was removed while
-	// the cell had three nodes.
+	time.Sleep(10 * time.Second) // a hanging call can keep its node from retrying for this long
+	// The register alone is no proof, because its value may be from a witness that was removed
+	// while the cell had three nodes.
 	votes := func(i int) bool { return r.cell.Node(i).Status().Witness.Votes }
 	if list := r.register.holders; !waitUntil(time.Minute, func() bool { return votes(0) && votes(1) && len(list()) == 2 }) {
 		r.fail("all faults are over, and the witness has no vote, or only %v has everything", list())

@@ -62,8 +62,8 @@ func (f *fleet) loseEachZone() {
 	}
 }
 
-// loseStrongestZone takes the zone with the most votes from a cell that spreads its votes. Every such
-// fleet ends with this, so the check meets all the placements that the steps leave behind.
+// loseStrongestZone takes the zone with the most votes from a cell that spreads its votes. Every
+// such fleet ends with this, so the check covers all placements that the steps leave behind.
 func (f *fleet) loseStrongestZone() {
 	if !spreadsVotes(f) {
 		return
