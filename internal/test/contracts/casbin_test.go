@@ -32,7 +32,7 @@ m = r.sub == p.sub && r.obj == p.obj && r.act == p.act
 `
 
 // When one Casbin enforcer saves a policy, recipes.Watcher makes the other enforcers load it.
-func TestCasbin(t *testing.T) {
+func TestCasbinWatcherPropagatesSavedPolicy(t *testing.T) {
 	dir := t.TempDir()
 	policy, model := filepath.Join(dir, "policy.csv"), filepath.Join(dir, "model.conf")
 	for file, text := range map[string]string{policy: "p, alice, data, read\n", model: rbac} {

@@ -88,7 +88,7 @@ func check(t *testing.T, runs []time.Time, close int) {
 }
 
 // Three gocron schedulers that share a recipes.Locker run a job once per interval.
-func TestGocronLocker(t *testing.T) {
+func TestGocronLockerRunsJobOncePerInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
 		cell.Leader()
@@ -104,7 +104,7 @@ func TestGocronLocker(t *testing.T) {
 
 // With recipes.Elector, only the leader's gocron scheduler runs the job, and another scheduler
 // takes over when the leader dies.
-func TestGocronElector(t *testing.T) {
+func TestGocronElectorRunsJobOnlyOnLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
 		cell.Leader()

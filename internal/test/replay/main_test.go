@@ -37,7 +37,7 @@ func runChecks(t *testing.T, own []string, testFlags ...string) (string, error) 
 }
 
 // Two processes that run the same tests with the same seeds produce identical traces.
-func TestBubblesRepeat(t *testing.T) {
+func TestSameSeedProducesSameTrace(t *testing.T) {
 	out, err := runChecks(t, []string{"-twice"}, "-count=4", "-run=TestCases")
 	if err != nil || strings.Contains(out, "may not repeat") {
 		t.Errorf("%v\n%s", err, out)
@@ -45,7 +45,7 @@ func TestBubblesRepeat(t *testing.T) {
 }
 
 // Some seeds expose a race in a test, and running such a seed alone reproduces the same failure.
-func TestFailureRepeats(t *testing.T) {
+func TestFailingSeedReproducesFailure(t *testing.T) {
 	out, _ := runChecks(t, nil, "-count=100", "-run=TestLostUpdate")
 	found := regexp.MustCompile(`replay: -seed (\d+),.*`).FindAllStringSubmatch(out, -1)
 	if len(found) == 0 || len(found) == 100 {
@@ -75,7 +75,7 @@ func TestUnsupportedGoIsNamed(t *testing.T) {
 
 // compareTraces ignores the order of traces, but fails if traces differ, are missing or are absent
 // altogether.
-func TestCompareTraces(t *testing.T) {
+func TestCompareTracesIgnoresOnlyOrder(t *testing.T) {
 	const a, b, c = "x.go:1: replay: A, trace 0a\n", "replay: B, trace 0b\n", "replay: B, trace 0c\n"
 	if n, err := compareTraces(a+"ok 1s\n"+b, b+a+"ok 2s\n"); n != 2 || err != nil {
 		t.Errorf("the same traces in another order: %d, %v", n, err)

@@ -33,40 +33,40 @@ func quietly(t *testing.T, kind Kind, times int) {
 }
 
 // Reads do not hang when half of the voters die just before another member becomes a voter.
-func TestNewVoter(t *testing.T) { quietly(t, NewVoter, 3) }
+func TestReadsFinishWhenVotersDieDuringPromotion(t *testing.T) { quietly(t, NewVoter, 3) }
 
 // A cell keeps its data when its machines are replaced one by one, each as soon as the previous
 // replacement is ready or reports HEALTHY.
-func TestRolling(t *testing.T) { quietly(t, Rolling, 4) }
+func TestCellSurvivesReplacingMachinesOneByOne(t *testing.T) { quietly(t, Rolling, 4) }
 
 // While all loggers hang, the cell still elects a new Raft leader, and a holder learns that it has
 // lost its lock before another process gets the lock.
-func TestLoggers(t *testing.T) { quietly(t, Loggers, 2) }
+func TestBlockedLoggersDoNotStopFailover(t *testing.T) { quietly(t, Loggers, 2) }
 
 // When DNS lookups take 5 s, a new client still finds the cell and a restarted member is back soon.
-func TestNames(t *testing.T) { quietly(t, Names, 2) }
+func TestSlowDNSDoesNotBlockDialOrRestart(t *testing.T) { quietly(t, Names, 2) }
 
 // A member that cannot reach the Raft leader directly keeps working through the other members.
-func TestLine(t *testing.T) { quietly(t, Line, 2) }
+func TestMemberWorksWithoutDirectLinkToLeader(t *testing.T) { quietly(t, Line, 2) }
 
 // A remote client with a short lease keeps its lock when the member that it is connected to stalls.
-func TestSilence(t *testing.T) { quietly(t, Silence, 2) }
+func TestClientKeepsLockWhenItsMemberStalls(t *testing.T) { quietly(t, Silence, 2) }
 
 // After all members close at once and restart, their locks are free as soon as there is a Raft
 // leader.
-func TestDeploy(t *testing.T) { quietly(t, Deploy, 2) }
+func TestLocksAreFreeAfterAllMembersRestart(t *testing.T) { quietly(t, Deploy, 2) }
 
 // The members do not wait forever for a Raft leader whose heartbeats arrive but whose large
 // messages are dropped.
-func TestNarrow(t *testing.T) { quietly(t, Narrow, 2) }
+func TestCellRecoversWhenLeaderLosesLargePackets(t *testing.T) { quietly(t, Narrow, 2) }
 
 // A member whose disk was rolled back does not help to form a quorum that lacks acknowledged
 // writes.
-func TestSetBack(t *testing.T) { quietly(t, SetBack, 2) }
+func TestRolledBackDiskDoesNotVote(t *testing.T) { quietly(t, SetBack, 2) }
 
 // When a copy of a member's machine starts, the copy stops and the original member continues.
-func TestClone(t *testing.T) { quietly(t, Clone, 2) }
+func TestClonedMemberStopsAndOriginalContinues(t *testing.T) { quietly(t, Clone, 2) }
 
 // A dead holder's lock is released even while all nodes are short of CPU and the Raft leader keeps
 // changing.
-func TestLoad(t *testing.T) { quietly(t, Load, 3) }
+func TestDeadHoldersLockIsReleasedUnderLoad(t *testing.T) { quietly(t, Load, 3) }
