@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 var rounds = flag.Int("rounds", 1, "how often TestLockedProgramsNeverOverlap does each of five things to a holder")
@@ -27,6 +28,7 @@ var rounds = flag.Int("rounds", 1, "how often TestLockedProgramsNeverOverlap doe
 //
 //	go test -run TestLockedProgramsNeverOverlap ./chubbycmd -rounds 40 -timeout 30m
 func TestLockedProgramsNeverOverlap(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	if testing.Short() {
 		t.Skip("starts many processes")
 	}

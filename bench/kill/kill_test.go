@@ -13,6 +13,7 @@ import (
 
 	"github.com/chubbygo/chubby/bench/internal/child"
 	"github.com/chubbygo/chubby/fence"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // TestMain makes the test's own program a node when the driver asks for one.
@@ -62,6 +63,7 @@ func drive(mode, log string) error {
 
 // TestKill carries out a few cycles of each mode with real processes. The many belong to the program.
 func TestKill(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	if testing.Short() {
 		t.Skip("starts processes")
 	}

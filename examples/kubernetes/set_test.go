@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 var rounds = flag.Int("rounds", 0, "how many more things happen to the StatefulSet, by chance")
@@ -23,6 +24,7 @@ var rounds = flag.Int("rounds", 0, "how many more things happen to the StatefulS
 //
 //	go test ./examples/kubernetes -run TestStatefulSetKeepsDataThroughFaults -rounds 50 -timeout 1h
 func TestStatefulSetKeepsDataThroughFaults(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	s := newSet(t, 3)
 
 	// With podManagementPolicy OrderedReady the second pod would wait for the first, which says for

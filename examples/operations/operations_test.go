@@ -6,6 +6,8 @@ import (
 	"os"
 	"regexp"
 	"testing"
+
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // TestMain lets the test program play the machines, as the real one does.
@@ -21,6 +23,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestOperations(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	if testing.Short() {
 		t.Skip("starts processes")
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // nextMark makes the log longer until all running nodes have passed the next index at which states
@@ -220,6 +221,7 @@ func TestAuditOthers(t *testing.T) {
 // leaders and new members, while everybody writes; in the end all must have been compared. A node
 // that stopped by itself fails the test.
 func TestAuditSchedules(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	first, total, entries := max(*histSeed, 1), uint64(1), uint64(3000)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 const replaceAfter = 3 * time.Second // and it takes up to 1.5 s to notice, and to see whether a spare keeps up
@@ -75,6 +76,7 @@ func TestAutoReplace(t *testing.T) {
 // Of five voters two are dead. They are replaced one after the other, also if there is a second
 // node for it only later, and never are there more voters than one too many.
 func TestAutoReplaceTwo(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 5, func(t *testing.T, cell *chubbytest.Cell) {

@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // A remote client takes a 50 MB backup with at most 16 MiB of extra heap, client and server
 // together.
 func TestBackupInBoundedMemory(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	if testing.Short() {
 		t.Skip("50 MB")
 	}

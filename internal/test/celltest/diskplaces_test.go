@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 var (
@@ -245,6 +246,7 @@ func TestOpenDamagedSnapshot(t *testing.T) {
 // TestRecoverDamagedEnd damages what a killed node had acknowledged last. Nobody forgets that
 // without a word; but whoever has only this node left may go on without it.
 func TestRecoverDamagedEnd(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	images, want := diskHistory(t, t.TempDir())
@@ -307,6 +309,7 @@ func recoverPlace(t *testing.T, dir string, want map[string]string) (outcome str
 // everything is there that was acknowledged. What was refused and can be recovered is a cell that
 // works.
 func TestDiskPlaces(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("many directories")

@@ -18,6 +18,7 @@ import (
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/internal/test/iotrace"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 var ioStep = flag.Int("iostep", 0, "how many calls further TestIOErrors lets the next one fail; 0 = a quarter of all, or 1 with -long")
@@ -34,6 +35,7 @@ const ioErrorDir, ioErrorWant = "CHUBBY_IOERROR", "CHUBBY_IOERROR_WANT"
 // with it; it opens again in the same process; and in the end everything is there that was
 // acknowledged. With -long n is every number there is, else a few.
 func TestIOErrors(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	if dir := os.Getenv(ioErrorDir); dir != "" {
 		liveWithErrors(dir)
 	}
@@ -246,6 +248,7 @@ func liveWithErrors(dir string) {
 // is: an entry, a vote, a snapshot, a deletion. The node stops with that error or lives with it,
 // the others go on, and when the disk is mended all three have everything that was acknowledged.
 func TestIOErrorInCell(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	step := 13

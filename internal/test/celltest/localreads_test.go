@@ -12,6 +12,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // reading reads one key in a loop on several nodes, and fails the test if a read misses a write
@@ -53,6 +54,7 @@ func (r *reading) write(n *chubby.Node, value int64) {
 // acknowledges a write. The other members have a short election timeout, and the clocks drift as
 // much as is allowed.
 func TestPartitionedMembersServeNoStaleCachedReads(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	quick := func(o *chubby.Options) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // Thousands who call at once wait and are served, and so are those who call while the cell does not
@@ -154,6 +155,7 @@ func TestGivenUpCallsLeave(t *testing.T) {
 // whose calls do so too, and with many, which meet in their node. Dialled clients do not know of
 // each other; once they have settled, what they cannot bring to the cell is refused at once too.
 func TestOverload(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	for _, c := range []struct {

@@ -14,6 +14,7 @@ import (
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 const (
@@ -230,6 +231,7 @@ func TestNoSpaceOnDisk(t *testing.T) {
 // A cell fills its disk by itself. When that is deleted it goes on, without a restart and though
 // nothing is written meanwhile: what the snapshots took is given back.
 func TestNoSpaceByItself(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	dir := t.TempDir()

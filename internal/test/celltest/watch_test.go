@@ -16,6 +16,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // puller takes events one by one.
@@ -264,6 +265,7 @@ func listBriefs(events []chubby.Event) []string {
 // empty tree, gives the tree that there is in the end, each acknowledged revision once, and a
 // narrower watch exactly its part of it.
 func TestWatchModel(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	seeds := []uint64{1, 2}

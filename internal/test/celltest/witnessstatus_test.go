@@ -9,6 +9,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // Status and metrics show which nodes of a pair have the newest writes, and since when. A stale
@@ -89,6 +90,7 @@ func TestStatusReportsMissingWitnessOption(t *testing.T) {
 // Each node logs one line for an hour-long witness outage, and one line when the witness responds
 // again.
 func TestWitnessOutageIsLoggedOncePerNode(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	var logs journals
