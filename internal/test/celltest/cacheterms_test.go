@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// A write succeeds after a caching client has crashed, even if every Raft term is shorter than the
-// wait for that client's cache lease.
+// A write succeeds after the crash of a client that cached the key, even if the Raft leader keeps
+// changing while the write waits for that cache to expire.
 func TestDeadCacheDoesNotBlockWritesInShortTerms(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

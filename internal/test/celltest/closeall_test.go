@@ -27,8 +27,8 @@ func wantFree(t *testing.T, cell *chubbytest.Cell, i int, path string) {
 	}
 }
 
-// Closing all members at the same moment releases their locks, even if the holder never restarts.
-// Members without a session keep the quorum until the holder's session is closed.
+// When all members shut down at the same moment, their locks are released, so other members can
+// take the locks after a restart.
 func TestClosingAllMembersAtOnceReleasesLocks(t *testing.T) {
 	t.Parallel()
 	for holder := range 3 {

@@ -93,8 +93,8 @@ func homeAt(t *testing.T, cell *chubbytest.Cell, c *chubby.Client, home int) {
 	cell.Heal()
 }
 
-// A remote client that only watches moves to another member within seconds when its member falls
-// behind. The member must notify the client, because such a client polls only every 20 s.
+// A remote client that only watches keys switches to another member within seconds when the member
+// that serves it falls behind the Raft leader.
 func TestWatchLeavesMemberThatIsBehind(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -327,9 +327,8 @@ func TestLockAndWatchSurviveOverloadedMember(t *testing.T) {
 	})
 }
 
-// When an overloaded member refuses a returning client that still has a write pending there, the
-// client does not report the executed write as refused. The next write must not get that write's
-// response, or it would be acknowledged but lost.
+// A remote client loses no write when it reconnects in the middle of a write and an overloaded
+// member refuses the connection.
 func TestRefusedReconnectLosesNoWrite(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {

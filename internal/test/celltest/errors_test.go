@@ -15,8 +15,8 @@ import (
 	"github.com/chubbygo/chubby/recipes"
 )
 
-// A canceled call returns an error that wraps the context's cause, but does not match chubby errors
-// inside that cause, because those describe a different call.
+// When a context is canceled with a cause, the call's error wraps that cause. If the cause contains
+// another call's chubby error, such as ErrExists, errors.Is does not match that error.
 func TestErrorsWrapContextCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1)
@@ -67,9 +67,8 @@ func TestErrorsWrapContextCause(t *testing.T) {
 	})
 }
 
-// A call's error matches only its own context's error, Canceled or DeadlineExceeded, even if the
-// context's cause wraps the other. Otherwise a caller that retries timeouts would keep retrying
-// after errgroup canceled it for a sibling's timeout.
+// A canceled call's error matches only context.Canceled, and a timed-out call's error matches only
+// context.DeadlineExceeded, whatever cause the context carries.
 func TestErrorsMatchOneContextError(t *testing.T) {
 	for want, other := range map[error]error{
 		context.Canceled: context.DeadlineExceeded, context.DeadlineExceeded: context.Canceled,

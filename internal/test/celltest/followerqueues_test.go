@@ -11,9 +11,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// Unlock on a follower completes immediately while that follower's earlier writes wait at the Raft
-// leader, for an unreachable caching client or for log space. A write to another key does not wait
-// for the caching client either.
+// Unlock on a follower completes immediately, even while earlier writes from that follower are
+// blocked at the Raft leader.
 func TestBlockedWritesOnFollowerDoNotDelayUnlock(t *testing.T) {
 	t.Parallel()
 	const soon = 100 * time.Millisecond

@@ -57,8 +57,8 @@ func wantErr(t *testing.T, what string, err, want error) {
 
 var forAll = chubby.HandleOptions{Write: true, ChangeACL: true}
 
-// Handles create, open, close, delete and lock files and directories according to the ten file
-// system rules of the original ChubbyGo project.
+// A client can create, open, close, delete and lock files and directories through handles, as
+// specified by chubby's predecessor, ChubbyGo.
 func TestHandlesFollowChubbyGoFileSystemRules(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
@@ -172,8 +172,8 @@ func TestHandlesFollowChubbyGoFileSystemRules(t *testing.T) {
 	})
 }
 
-// A handle reads and writes its key, and refuses invalid arguments and operations that it was not
-// opened for. Once the key is deleted, calls return ErrNotFound even if the key is created again.
+// A client can read and write a key through an open handle, but only as the handle's options allow,
+// and only until the key is deleted.
 func TestHandleCallsCheckOptionsAndInstance(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
@@ -399,8 +399,8 @@ func TestHandlePoisonCancelsCallsAndReleasesLock(t *testing.T) {
 	})
 }
 
-// After SetSequencer, a handle's calls fail with ErrStaleSequencer once the lock behind that
-// fencing token is released.
+// A handle that is tied to a fencing token (SetSequencer) fails with ErrStaleSequencer once the
+// token's lock is released.
 func TestHandleCallsFailWithStaleSequencer(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {

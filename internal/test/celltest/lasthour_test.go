@@ -121,7 +121,8 @@ func sameLines(a, b string) bool {
 	return len(a) == len(b)
 }
 
-// Overview's history names an election only if every client could read its path the whole time.
+// The event history in Overview hides the path of an election that is or was protected by an access
+// list.
 func TestHistoryHidesPathsProtectedByACL(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("/0123456789", 20) + "/board"

@@ -139,9 +139,8 @@ func TestPartitionedMembersServeNoStaleCachedReads(t *testing.T) {
 	}
 }
 
-// A partitioned nonvoter serves no stale cached read when the cell's only voter restarts and
-// writes. The voter elects itself at once, while the nonvoter still has a read lease from the
-// previous term.
+// A partitioned nonvoter stops serving a key from its cache before the cell's only voter, which has
+// just restarted, acknowledges a new value.
 func TestNonvoterCacheIsNotStaleAfterVoterRestart(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
@@ -178,8 +177,8 @@ func TestNonvoterCacheIsNotStaleAfterVoterRestart(t *testing.T) {
 	}, local)
 }
 
-// A partitioned nonvoter that does not know of its removal serves no stale cached read when the
-// cell's only voter restarts and writes.
+// A member that was removed while partitioned never serves an outdated value from its cache, even
+// if the cell's only voter restarts and writes immediately.
 func TestRemovedMemberServesNoStaleCachedReads(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {

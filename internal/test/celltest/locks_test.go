@@ -71,8 +71,8 @@ func TestLocksListsHeldLocksUnderPrefixInOrder(t *testing.T) {
 	})
 }
 
-// LockInfo tells a waiter how many waiters are ahead and how long the lock has been held. A
-// restarted member that does not know the full time marks it as a lower bound.
+// LockInfo tells a waiting client how many clients are ahead of it in the queue, and how long the
+// lock has been held.
 func TestLockInfoReportsQueuePositionAndHoldTime(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

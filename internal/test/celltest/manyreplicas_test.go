@@ -71,8 +71,8 @@ func TestManyReplicasStartTogether(t *testing.T) {
 	})
 }
 
-// A full cell refuses a further replica in one line that names the limit, and admits it when a
-// member has left.
+// When the member list is full, a new replica gets a one-line error that names the limit, and joins
+// once another member has left.
 func TestFullCellRefusesReplicaInOneLine(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -13,7 +13,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// A session that waits for its own lock is logged once. A wait for another session's lock is not.
+// A client logs one warning when its session waits for a lock that the same session already holds.
+// Waiting for another session's lock logs no warning.
 func TestWaitForOwnLockIsLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder

@@ -15,8 +15,8 @@ import (
 	"github.com/chubbygo/chubby/internal/frontend/health"
 )
 
-// A cell keeps its quorum while all three machines are replaced with empty disks, each as soon as
-// the previous one is ready and the cell is HEALTHY.
+// A cell keeps its quorum while an operator replaces all three machines one by one, waiting each
+// time until the new node is ready and the cell reports HEALTHY.
 func TestReplacingMachinesOneByOne(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -156,8 +156,8 @@ func leaderFirst(list []replicaProcess) []replicaProcess {
 	return list
 }
 
-// A cell of three keeps its quorum when three new replicas crash 5 s after they start, because only
-// one of them got a vote.
+// A cell of three keeps its quorum when three new replicas crash 5 s after starting, because the
+// cell gives only one of them a vote that early.
 func TestCrashingNewReplicasCannotBreakQuorum(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -174,8 +174,8 @@ func TestCrashingNewReplicasCannotBreakQuorum(t *testing.T) {
 	})
 }
 
-// A new replica becomes ready after a trial period of 10 s, even if the Raft leader changes or the
-// cell already has seven voters.
+// A new replica reports ready after it has run for 10 s to prove that it is stable, even if the
+// Raft leader changes meanwhile.
 func TestNewReplicaIsReadyAfterTrialPeriod(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -198,8 +198,8 @@ func TestNewReplicaIsReadyAfterTrialPeriod(t *testing.T) {
 	}
 }
 
-// WaitReady shortens a new replica's trial period so that the replica votes before the caller's
-// deadline. Polling with very short deadlines does not shorten it.
+// A new replica normally waits 10 s for its vote, but gets the vote sooner if a WaitReady call
+// would otherwise miss its deadline.
 func TestWaitReadyShortensTheTrial(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -247,8 +247,8 @@ func TestUnreachableVoterLosesVoteToNewReplica(t *testing.T) {
 	})
 }
 
-// A voter that lost its vote in a partition gets it back, even under a new Raft leader and even if
-// it has a disk and no Expect. A member that joined as a nonvoter gets no vote.
+// A member that lost its vote while it was partitioned gets the vote back when the network heals,
+// even under a new Raft leader.
 func TestDemotedVoterVotesAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -24,8 +24,8 @@ func (n slowNames) LookupHost(ctx context.Context, host string) (hook.Hosts, err
 	return hook.Hosts{host}, ctx.Err()
 }
 
-// Two members whose connection breaks while DNS is slow reach each other through the third member,
-// without a lookup for each hop.
+// When the connection between two members breaks while DNS is slow, a write still succeeds in time
+// by being relayed through the third member.
 func TestRelayDoesNotWaitForSlowDNS(t *testing.T) {
 	t.Parallel()
 	var slow atomic.Bool

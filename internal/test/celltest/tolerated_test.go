@@ -74,8 +74,8 @@ func TestNewRaftLeaderDoesNotCountUnreachableVoter(t *testing.T) {
 	}, calm)
 }
 
-// A pair without disks keeps its data through a rolling update that removes the witness while one
-// old replica is unreachable.
+// Two diskless replicas keep their data through a rolling update that turns off their witness, even
+// if one old replica is unreachable.
 func TestDroppingWitnessKeepsDataWithReplicaDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &register{takes: 5 * time.Millisecond}

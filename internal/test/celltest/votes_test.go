@@ -31,8 +31,8 @@ func awaitTrue(t *testing.T, most time.Duration, what string, ok func() bool) {
 	}
 }
 
-// Replicas of a zone that was partitioned get their votes back from their substitutes, even if a
-// substitute has become the Raft leader. Replica i is in zone i%3.
+// When a partitioned availability zone comes back, its replicas regain their votes from the
+// replicas that stood in for them, even if a stand-in is the Raft leader.
 func TestZoneGetsItsVotesBack(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -56,8 +56,8 @@ func TestZoneGetsItsVotesBack(t *testing.T) {
 	}, expectThree)
 }
 
-// Three of four members elect a new Raft leader when the old leader crashes after replicating a
-// demotion or removal only to the affected member.
+// A four-member cell elects a new Raft leader if the old leader crashes while demoting or removing
+// a member, when only that member has received the change.
 func TestElectionSucceedsAfterPartialDemotion(t *testing.T) {
 	t.Parallel()
 	check := func(t *testing.T, cell *chubbytest.Cell, leader int) {
@@ -99,8 +99,8 @@ func TestElectionSucceedsAfterPartialDemotion(t *testing.T) {
 	})
 }
 
-// A new member whose promotion to voter was not committed does not report ready, and asks again
-// after the next Raft leader has overwritten the promotion.
+// If a Raft leader change discards a new member's promotion to voter, the member stays unready and
+// asks for its vote again.
 func TestUncommittedPromotionIsRequestedAgain(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

@@ -104,8 +104,8 @@ func TestWitnessLosesVoteWhenNoNodeConfiguresIt(t *testing.T) {
 	})
 }
 
-// A third node without access to the witness reports ready only after the witness has lost its
-// vote, because that node could never get the witness's vote.
+// When a node that cannot use the witness joins a two-node cell, the node reports ready only after
+// the cell has stopped counting the witness's vote.
 func TestWitnessLosesVoteBeforeThirdNodeIsReady(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
@@ -119,8 +119,8 @@ func TestWitnessLosesVoteBeforeThirdNodeIsReady(t *testing.T) {
 	})
 }
 
-// A third node that joins while the witness names only the Raft leader reports ready only when the
-// cell can survive that leader's crash.
+// A third node that joins a two-node cell whose follower is behind reports ready only once the cell
+// can survive the Raft leader's crash.
 func TestThirdNodeIsUnreadyWhileLeaderRunsAlone(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
@@ -137,8 +137,8 @@ func TestThirdNodeIsUnreadyWhileLeaderRunsAlone(t *testing.T) {
 	})
 }
 
-// A third node reports ready only when the cell can survive the Raft leader's crash, even if the
-// witness rejects writes and still names only that leader.
+// A third node that joins a two-node cell while the witness is outdated and rejects writes reports
+// ready only once the cell can survive the Raft leader's crash.
 func TestThirdNodeIsUnreadyWhileWitnessIsOutdated(t *testing.T) {
 	for at := time.Duration(0); at < 200*time.Millisecond; at += 70 * time.Millisecond {
 		inPair(t, func(t *testing.T, p testPair) {
@@ -178,8 +178,8 @@ func TestNewDisklessCellTakesOverWitness(t *testing.T) {
 	})
 }
 
-// In a pair with a witness, a replacement replica counts toward fault tolerance within seconds,
-// even if a flapping connection had made the Raft leader slow to count its predecessor.
+// A cell of two replicas and a witness can tolerate a failure again within seconds of replacing a
+// replica, even if the replaced replica's connection kept breaking.
 func TestReplacementDoesNotInheritFlappingBackoff(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {

@@ -70,8 +70,8 @@ func wantRefused(t *testing.T, w chubby.WitnessStatus) {
 	}
 }
 
-// Both nodes refuse a witness store whose compare-and-swap was once seen not to be atomic, until
-// the node that saw it restarts.
+// Once a node has seen that the witness store's compare-and-swap is not atomic, the cell refuses to
+// use that store until the node restarts.
 func TestNonAtomicWitnessStoreIsRefusedUntilRestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -98,7 +98,8 @@ func TestNonAtomicWitnessStoreIsRefusedUntilRestart(t *testing.T) {
 	})
 }
 
-// A witness store that allows one write a second gets a vote only if it also compares versions.
+// A cell accepts a rate-limited store as its witness only if the store really rejects writes that
+// carry an outdated version.
 func TestThrottledWitnessStoreMustCompareVersions(t *testing.T) {
 	t.Parallel()
 	for _, compares := range []bool{false, true} {

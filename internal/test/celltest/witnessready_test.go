@@ -159,8 +159,8 @@ func TestReadyPairSurvivesImmediateLeaderCrash(t *testing.T) {
 	}
 }
 
-// Neither node of a pair reports ready while it waits longer than usual for a slow peer, because
-// that peer may already have continued alone with the witness.
+// When two nodes with a witness lose contact, each stops reporting ready until the witness has
+// chosen which node continues, because the other node may already have taken over.
 func TestPairIsNotReadyWhileWaitingForSlowPeer(t *testing.T) {
 	t.Parallel()
 	const heartbeat = 200 * time.Millisecond
@@ -255,8 +255,8 @@ func TestNodeReportsMissingWriteAccessToWitness(t *testing.T) {
 	}
 }
 
-// A pair with a witness tolerates a failure again after a node with a slow disk returns under load,
-// even if the Raft leader alone writes faster than that node can follow.
+// A cell of two nodes and a witness can tolerate a failure again after a node restarts with a slow
+// disk, even under constant writes.
 func TestPairRegainsToleranceWithSlowDiskUnderLoad(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ disk, pause time.Duration }{

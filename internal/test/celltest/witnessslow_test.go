@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// When a node fails and the store is known to be slow, the survivor keeps its lock and writes again
-// after at most three of the store's responses: a check that is running, a read and a write.
+// When one of two nodes crashes and the witness takes 2.5 s per request, the survivor keeps its
+// lock and accepts writes again within about three such requests.
 func TestSurvivorKeepsLockWithSlowWitnessStore(t *testing.T) {
 	t.Parallel()
 	const response = 2500 * time.Millisecond
@@ -33,7 +33,8 @@ func TestSurvivorKeepsLockWithSlowWitnessStore(t *testing.T) {
 	}, withoutLog)
 }
 
-// A node that continues alone gives a new node a vote and removes the lost node while the store is down.
+// The survivor of a two-node cell can add a new voter and remove the dead node while the witness is
+// down.
 func TestLoneNodeChangesVotersWhileWitnessStoreIsDown(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {

@@ -98,8 +98,8 @@ func TestCellSurvivesLossOfAnyZone(t *testing.T) {
 	}
 }
 
-// A replica whose zone has enough votes becomes ready without one, and gets the vote of a closing
-// replica before that replica is removed.
+// A new replica gets no vote while its availability zone has enough voters, and takes over the vote
+// when a voter in that zone shuts down.
 func TestClosingVoterPassesVoteWithinZone(t *testing.T) {
 	t.Parallel()
 	const zones zoneLayout = "abca"
@@ -118,7 +118,8 @@ func TestClosingVoterPassesVoteWithinZone(t *testing.T) {
 	}, expectThree, zones.setZone)
 }
 
-// A cell with disks reports the zones of its nodes, and moves no vote because of them.
+// A cell whose nodes have disks reports each node's availability zone, but does not move votes to
+// balance the zones.
 func TestZonesMoveNoVoteWithDisks(t *testing.T) {
 	t.Parallel()
 	const zones zoneLayout = "aabc"
