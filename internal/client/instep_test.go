@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A client briefly delays KeepAlives so that they reach the member in batches, unless a KeepAlive
-// acknowledges a lock or has a short deadline.
+// A client briefly delays routine session renewals to send them in batches, but sends urgent
+// renewals at once.
 func TestKeepAlivesAreAlignedUnlessUrgent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()

@@ -2,7 +2,8 @@ package hook
 
 import "testing"
 
-// Part finds a nested unexported field by its type, and panics if no field has that type.
+// The reflection helper Part finds a nested unexported struct field by its type, and panics if
+// there is no such field.
 func TestPartFindsFieldByType(t *testing.T) {
 	type options struct{ hooks *Hooks }
 	node := &struct {

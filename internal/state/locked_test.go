@@ -10,8 +10,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// Locked lists the locks below a path in order from any starting point, for random names that sort
-// awkwardly.
+// A listing of the locks below a path is sorted and can resume at any point, even for random names
+// that sort awkwardly.
 func TestLockedListsLocksInPathOrder(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	m := NewMachine(New("c", 1))

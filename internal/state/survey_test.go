@@ -34,8 +34,8 @@ func crowd(t testing.TB, locks int) *Machine {
 	return m
 }
 
-// Survey lists contended locks with the longest wait first, does not count an election's standbys
-// as waiting, and filters by a search text.
+// The lock overview lists the locks with the longest wait first, and can be filtered by a search
+// text. An election's standbys do not count as waiting.
 func TestSurveyListsLongestWaitsFirst(t *testing.T) {
 	m := crowd(t, 1000)
 	root, _ := m.Publish()
@@ -63,7 +63,8 @@ func TestSurveyListsLongestWaitsFirst(t *testing.T) {
 	}
 }
 
-// Once access control lists exist, Survey shows only the locks that every principal may read.
+// When access control lists are in use, the lock overview shows only the locks that everyone may
+// read.
 func TestSurveyShowsOnlyPublicLocks(t *testing.T) {
 	m := crowd(t, 5)
 	set := func(path, data string) {

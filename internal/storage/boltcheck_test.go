@@ -14,10 +14,9 @@ import (
 	"github.com/chubbygo/chubby/internal/test/iotrace"
 )
 
-// Open does not treat data as durable that a failed fsync left only in the page cache. The
-// simulated disk lacks the newest meta page of each bolt file, which readers still see. A process
-// opens the directory and writes, and the directory must open after a power cut at each of its
-// syncs.
+// A data directory survives a power cut even if an earlier failed fsync left some of its data only
+// in the page cache. The test simulates a power cut at each sync of a process that reopens the
+// directory.
 func TestFailedSyncIsNotBelieved(t *testing.T) {
 	const name = "CHUBBY_FAILED_SYNC"
 	if dir := os.Getenv(name); dir != "" {

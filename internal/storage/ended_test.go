@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// The store returns the sessions from the last NoteEnded after a restart, and forgets them in a new
-// epoch.
+// The store keeps its list of ended sessions across a restart, and clears the list when the cell
+// starts a new epoch.
 func TestEndedSessionsSurviveRestart(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)

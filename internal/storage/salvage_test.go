@@ -14,8 +14,8 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// Recover keeps the newest readable snapshot and the entries up to the first damaged entry. Open
-// refuses the directory and names Recover until a Recover has run to its end.
+// Recovering a damaged data directory keeps the newest readable snapshot and the log up to the
+// first damaged entry. Until recovery completes, Open fails and tells the operator to run Recover.
 func TestRecoverTakesWhatCanBeRead(t *testing.T) {
 	flip := func(b []byte) []byte { b[len(b)-1] ^= 1; return b }
 	gone := func([]byte) []byte { return nil }
@@ -98,7 +98,8 @@ func succession(index uint64) Succession {
 	}}
 }
 
-// Open accepts a damaged entry that a snapshot covers, and drops only the log up to that entry.
+// A node still starts when a damaged log entry is already included in a snapshot, and discards only
+// the log up to that entry.
 func TestDamagedEntryBelowSnapshotIsDropped(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
@@ -133,8 +134,8 @@ func TestDamagedEntryBelowSnapshotIsDropped(t *testing.T) {
 	})
 }
 
-// Open refuses a lost or damaged journal of a killed node if entries may be missing, and Recover
-// keeps the entries that are left.
+// A killed node refuses to start if damage to its write-ahead journal may have lost log entries.
+// Recover then keeps the entries that are left.
 func TestOpenRefusesJournalLossThatMayLoseEntries(t *testing.T) {
 	header := func(path string) error {
 		b, err := os.ReadFile(path)

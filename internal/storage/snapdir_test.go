@@ -58,8 +58,8 @@ func closeStore(t *testing.T, s *Store) {
 	}
 }
 
-// This release and an earlier release each find the other's newest snapshot across upgrades and
-// downgrades. The earlier release keeps several snapshots in snap.db, including incomplete ones.
+// After an upgrade or a downgrade, a node finds the newest snapshot that the other release wrote,
+// although the two releases lay out their snapshot files differently.
 func TestSnapshotsOfEarlierReleases(t *testing.T) {
 	p := places(t)["dir"]
 	closeStore(t, p.founded(t))
@@ -101,8 +101,8 @@ func TestSnapshotsOfEarlierReleases(t *testing.T) {
 	wantStored(t, s, 1)
 }
 
-// Open succeeds and uses snap.db when the file of the older snapshot is damaged, missing, a
-// duplicate or newer than snap.db.
+// A node starts from its current snapshot even if the file of its previous snapshot is damaged,
+// missing or wrong.
 func TestDamagedOlderSnapshotFileIsIgnored(t *testing.T) {
 	t.Parallel()
 	for name, harm := range map[string]func(newest, older string) error{
@@ -164,8 +164,8 @@ func TestSalvageFallsBackToOlderSnapshot(t *testing.T) {
 	}
 }
 
-// The store keeps the old snapshot if Recover fails after it wrote the new epoch's much smaller
-// snapshot and before it wrote the identity.
+// A node keeps its old snapshot if Recover fails halfway, just after writing a much smaller new
+// snapshot.
 func TestInterruptedRecoverKeepsOldSnapshot(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
@@ -227,9 +227,8 @@ func trySnapshot(s *Store, index uint64) error {
 	return k.Close()
 }
 
-// No power cut loses the last completed snapshot or its predecessor, even after a failed fsync. The
-// test traces a process that writes four snapshots, and cuts the power after each sync and rename
-// with each subset of the unsynced names. Then each sync of the third snapshot fails in turn.
+// A power cut never loses the last two completed snapshots, even after a failed fsync. The test
+// traces a process that writes snapshots, and simulates a power cut after each sync and rename.
 func TestSnapshotPowerCut(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -349,8 +348,8 @@ func cutSnapshots(t *testing.T, disk *iotrace.Disk, dir string, complete []uint6
 	}
 }
 
-// Open does not write to a snapshot file of this release. Open rewrites the meta pages of a file
-// that an earlier release changed in place, because that release's fsync may have failed.
+// Open writes to a snapshot file only if an older release modified the file in place, because that
+// release's fsync may have failed.
 func TestSnapshotFileIsWrittenOnce(t *testing.T) {
 	p := places(t)["dir"]
 	s := p.founded(t)

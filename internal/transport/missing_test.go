@@ -9,7 +9,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// Missing names only servers that are in the configuration and that this node has failed to reach.
+// A node's list of unreachable servers contains only cell members that it has tried and failed to
+// reach.
 func TestMissingNamesOnlyUnreachableMembers(t *testing.T) {
 	net := memnet.New()
 	x := newTestTransport(t, net, "n1", nil)

@@ -12,9 +12,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A vote waits until the read leases promised by the candidate and by the voter have expired, and a
-// pre-vote does not wait. The voter promises no new lease while raft decides the vote, even if the
-// candidate has disconnected.
+// A Raft vote is delayed until the old leader's lease for local reads has expired on both the
+// candidate and the voter. A pre-vote is not delayed.
 func TestVotesWaitForReadLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, clock := memnet.New(), clock.Time()

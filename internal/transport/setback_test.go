@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The Raft leader reports a follower as rolled back if the follower lacks entries that it must
-// have, but not if another leader may have truncated uncommitted entries.
+// The Raft leader reports a follower as rolled back when the follower has lost entries that it
+// acknowledged, unless another leader could have legitimately removed them.
 func TestLostEntriesAreToldFromTruncation(t *testing.T) {
 	p := &peer{t: new(Transport)}
 	p.recordSend(&raft.AppendEntriesRequest{Term: 3})
@@ -41,8 +41,8 @@ type raftInTerm struct {
 
 func (r *raftInTerm) CurrentTerm() uint64 { return r.term }
 
-// In a later term, the Raft leader expects a follower to keep only the acknowledged entries that
-// were committed in the term of the acknowledgement.
+// After a change of term, the Raft leader expects a follower to still have only the entries known
+// to be committed, because another leader may have replaced the rest.
 func TestCommittedEntriesAreOwedInLaterTerms(t *testing.T) {
 	p, r := &peer{t: new(Transport)}, &raftInTerm{term: 3}
 	var view raftView = r

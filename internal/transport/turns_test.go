@@ -13,8 +13,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A client that queues for a handshake at two members drops one connection as soon as the other
-// member responds, and finishes that handshake even if it started late.
+// A client that waits for a TLS handshake at two members continues with the first member to
+// respond, and drops the other connection.
 func TestClientKeepsOnlyFirstHandshakeThatStarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()

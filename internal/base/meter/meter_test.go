@@ -35,7 +35,8 @@ func TestDurationsFillCumulativeBuckets(t *testing.T) {
 	}
 }
 
-// LastHour and LastMinute agree with a complete list of random events.
+// The event counters report the correct totals for the last hour and the last minute when events
+// arrive at random times.
 func TestSlidingWindowsMatchEventList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		type event struct {
@@ -86,8 +87,8 @@ func TestSlidingWindowsMatchEventList(t *testing.T) {
 	})
 }
 
-// Minutes reports the writes and latencies of each minute of the last hour, and omits minutes in
-// which Add was not called.
+// The write statistics report the number and latency of writes for each recorded minute of the last
+// hour.
 func TestMinutesReportWritesAndLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var m Minutes

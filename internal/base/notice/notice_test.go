@@ -22,8 +22,8 @@ func play(s *State, from time.Time, lasts time.Duration) (told []time.Duration) 
 	return told
 }
 
-// A lasting condition is logged at once, after a minute, after ten minutes and then hourly, and its
-// end is logged once.
+// A node logs a persistent problem at once, after a minute, after ten minutes and then hourly, and
+// logs the recovery once.
 func TestLastingStateIsLoggedAtGrowingIntervals(t *testing.T) {
 	var s State
 	if s.Ends() {
@@ -46,8 +46,8 @@ func TestLastingStateIsLoggedAtGrowingIntervals(t *testing.T) {
 	}
 }
 
-// A flapping condition is logged about once a minute after an initial burst, each time together
-// with its end.
+// When a problem keeps appearing and disappearing, a node logs the problem and its recovery only
+// about once a minute.
 func TestFlappingStateIsLoggedOncePerMinute(t *testing.T) {
 	var s State
 	start := time.Now()
@@ -71,8 +71,7 @@ func TestFlappingStateIsLoggedOncePerMinute(t *testing.T) {
 	}
 }
 
-// A Budget allows at most 60 events and one burst in any hour, and always allows an event a minute
-// after a refusal.
+// The log rate limiter allows one message per minute on average, plus a small burst.
 func TestBudgetAllowsOnePerMinutePlusBurst(t *testing.T) {
 	for seed := range uint64(20) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
@@ -104,8 +103,8 @@ func TestBudgetAllowsOnePerMinutePlusBurst(t *testing.T) {
 	}
 }
 
-// The rate-limited logger drops repeated lines and later reports their number, but passes debug
-// lines and Unlimited lines.
+// The rate-limited logger drops repeated messages and later logs how many it dropped. Debug
+// messages and messages marked Unlimited are never dropped.
 func TestLimitSuppressesRepeatedLogLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out strings.Builder

@@ -7,8 +7,8 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// Calls counts each call that it refuses with ErrOverloaded, because no other component sees those
-// calls.
+// The limiter of concurrent calls counts each call that it rejects with ErrOverloaded, because no
+// other component sees those calls.
 func TestOverloadedCallsAreCounted(t *testing.T) {
 	var c Calls
 	began := 0

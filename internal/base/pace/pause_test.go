@@ -20,8 +20,7 @@ func TestPauseDoublesUpToMaxWithJitter(t *testing.T) {
 	}
 }
 
-// Together aligns periodic waits to multiples of their interval, so that timers that started at
-// different times fire together.
+// Periodic timers that started at different times are aligned so that they fire together.
 func TestTogetherAlignsPeriodicTimers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// A switchover ends when its successor leads in a new cell, although the generation there is the same.
+// A switchover completes when another candidate leads in a recreated cell, even if the lock's
+// generation number happens to be unchanged.
 func TestSwitchoverSeesLeaderOfNewCell(t *testing.T) {
 	w := switchover{from: Lock{Leader: 1, Name: "a", Generation: 7}, invited: true}
 	next, err := w.judge(&Election{Lock: Lock{Leader: 2, Name: "b", Generation: 7}}, time.Time{})

@@ -20,7 +20,8 @@ func over(t *testing.T, f func(context.Context) error) time.Duration {
 	return time.Since(start)
 }
 
-// A node neither votes nor campaigns until the last read lease that it promised has expired.
+// A node that has allowed the Raft leader to serve reads locally for a time (a read lease) neither
+// votes nor campaigns until that time is over.
 func TestVotesWaitForPromisedLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := New(clock.Time())
@@ -60,8 +61,8 @@ func TestVotesWaitForPromisedLease(t *testing.T) {
 	})
 }
 
-// A voter promises no read lease while it decides a vote, to a leader of an older term, or for
-// longer than a restarted node waits.
+// A voter refuses the Raft leader a lease for local reads if the voter is busy casting a vote, the
+// leader's term is outdated, or the lease is too long.
 func TestVoterRefusesUnsafePromises(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := New(clock.Time())
@@ -79,8 +80,8 @@ func TestVoterRefusesUnsafePromises(t *testing.T) {
 	})
 }
 
-// A release by the Raft leader ends a voter's wait at once, unless the voter made its promise in a
-// later round or term.
+// When the Raft leader gives up its lease for local reads, a follower may vote again at once,
+// unless the follower has since granted a newer lease.
 func TestReleaseEndsOnlyEarlierPromises(t *testing.T) {
 	for _, c := range []struct {
 		name        string

@@ -105,8 +105,8 @@ func TestProveDetectsUnsafeStores(t *testing.T) {
 	}
 }
 
-// Prove keeps a value that another leader writes during the check, and returns ErrOverwritten
-// instead of ErrUnsafe.
+// If another node writes to the witness store during the store's safety check, the check leaves
+// that value in place and returns ErrOverwritten.
 func TestProveLeavesAnotherValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, n := new(store), 0
@@ -122,7 +122,8 @@ func TestProveLeavesAnotherValue(t *testing.T) {
 	})
 }
 
-// The wrongVersion function returns a different version in the same format as the real one.
+// The witness store's safety check makes up version strings that are wrong but have the same format
+// as the real version.
 func TestWrongVersionDiffersButLooksValid(t *testing.T) {
 	for v, want := range map[string]string{"7": "1", "11": "12", `"d41d8f"`: `"d41d81"`, "-": "-1"} {
 		if got := wrongVersion(v); got != want {

@@ -40,9 +40,8 @@ func vote(t *testing.T, v *Voter, id, self raft.ServerID, term uint64, last Posi
 	return ok
 }
 
-// The witness votes for a node that the register does not list only if no node runs alone and the
-// node's log has the last shared entry. A value from an older release does not record that entry,
-// so the node gets no vote.
+// The witness votes for a node that it does not know only if it can tell that the node's log has
+// all committed entries.
 func TestVoteForUnnamedNode(t *testing.T) {
 	const c = raft.ServerID("c.1")
 	r, id, va, _ := found(t)
@@ -64,8 +63,8 @@ func TestVoteForUnnamedNode(t *testing.T) {
 	}
 }
 
-// The witness refuses its vote with ErrOldDisk to a node whose log or term was rolled back, and
-// does not reveal the register's term.
+// The witness refuses to vote for a node whose disk was rolled back to an older state, and returns
+// ErrOldDisk.
 func TestWitnessRefusesRolledBackDisk(t *testing.T) {
 	r, id, va, _ := found(t)
 	va.Connect(func() Local { return Local{Applied: Position{4, 20}} })
@@ -85,7 +84,8 @@ func TestWitnessRefusesRolledBackDisk(t *testing.T) {
 	}
 }
 
-// A node may no longer run alone after a clone with the same ID has got the witness's vote.
+// A node loses the witness's permission to run without its peer once a clone with the same node ID
+// gets the witness's vote.
 func TestCloneStopsOriginalFromRunningAlone(t *testing.T) {
 	for _, term := range []uint64{2, 3} {
 		r, id, va, _ := found(t)
@@ -101,8 +101,8 @@ func TestCloneStopsOriginalFromRunningAlone(t *testing.T) {
 	}
 }
 
-// A new cell takes over a register that is in use only if it is a later bootstrap of the same
-// diskless cell.
+// A new cell may take over an occupied witness store only from an earlier diskless cell of the same
+// name.
 func TestOnlyLaterDisklessCellTakesRegister(t *testing.T) {
 	for _, c := range []struct {
 		old, next Lineage

@@ -29,8 +29,8 @@ func TestWitnessVotesOnlyForHolderOncePerTerm(t *testing.T) {
 	}
 }
 
-// The witness acknowledges an entry only if the other node has it or the Raft leader runs alone in
-// this term. The other node must have all such entries to count as caught up.
+// The witness acknowledges a log entry only if the follower has stored it too, or if the Raft
+// leader has permission to run without the follower.
 func TestGrantAcksOnlyReplicatedOrSoloEntries(t *testing.T) {
 	const w, term = "witness/1", 5
 	alone := Grant{Witness: w, Term: term, Alone: true, Acked: 8}
@@ -72,8 +72,8 @@ func TestGrantAcksOnlyReplicatedOrSoloEntries(t *testing.T) {
 	}
 }
 
-// A Grant remembers the entries that it acknowledged until the term ends, even if the node runs
-// alone several times in that term.
+// A follower counts as caught up only once it has every entry that the Raft leader committed
+// without it in this term, even across several outages.
 func TestGrantRemembersAcksForWholeTerm(t *testing.T) {
 	var g Grant
 	g.Begin("witness/1", 5)

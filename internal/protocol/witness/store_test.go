@@ -36,7 +36,8 @@ func (r *delayedSlot) Swap(ctx context.Context, version string, value []byte) er
 	return r.slot.Swap(ctx, version, value)
 }
 
-// A node that has learned from reads that the store is slow continues alone at its first attempt.
+// A node adapts its timeout to a slow witness store during routine reads, so that its first request
+// to continue without its peer succeeds.
 func TestClaimSucceedsAtOnceAfterSlowReads(t *testing.T) {
 	for _, takes := range []time.Duration{3 * time.Second, 9 * time.Second} {
 		t.Run(takes.String(), func(t *testing.T) {

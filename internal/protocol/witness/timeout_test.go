@@ -19,8 +19,8 @@ func (d *deaf) Load(ctx context.Context) ([]byte, string, error) {
 	return d.slot.Load(ctx)
 }
 
-// Calls to a hanging register return at about their deadline, however many there are, and work
-// again once the register responds.
+// Calls to a hanging witness store return at about their deadline, and succeed again once the store
+// responds.
 func TestHangingRegisterDoesNotBlockCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &deaf{shut: make(chan struct{})}

@@ -72,8 +72,8 @@ func TestUndecodableCommandIsNewerOrCorrupt(t *testing.T) {
 	}
 }
 
-// The probe command has a higher feature level than this release, so that tests can use it as a
-// command from the future.
+// A special test command requires a newer release than this one, so that tests can simulate a
+// command from a future release.
 func TestProbeLevelExceedsRelease(t *testing.T) {
 	if command.ProbeLevel <= Release {
 		t.Errorf("the probe is of level %d, this release has %d", command.ProbeLevel, Release)

@@ -12,9 +12,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// Each watch gets exactly its events in whole revisions, or ErrLagged if events were really lost.
-// The test compares random watches, leader changes and snapshots with a list of all events, while
-// the hub's history is short.
+// A watch receives exactly the events for its path, or ErrLagged if some were lost. The test mixes
+// random watches, leader changes and snapshots, and compares with a full list of events.
 func TestWatchHubModel(t *testing.T) {
 	for seed := range uint64(200) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { hubModel(t, rand.New(rand.NewPCG(seed, 0))) })
@@ -190,8 +189,8 @@ func hubModel(t *testing.T, rng *rand.Rand) {
 	}
 }
 
-// A watch that starts from a state whose events are not published yet gets only events of later
-// revisions.
+// A new watch receives only changes made after its starting revision, even if older changes are
+// still waiting to be delivered.
 func TestWatchSkipsEventsAlreadyInReadState(t *testing.T) {
 	h := NewHub(1, HistoryBytes)
 	w, err := h.Register(Key{"/", true}, 0, 3, 1)
@@ -208,8 +207,8 @@ func TestWatchSkipsEventsAlreadyInReadState(t *testing.T) {
 	}
 }
 
-// The hub, its topics and its watches keep no events beyond the history limit, however long the
-// watches go unread.
+// A node keeps only a bounded history of watch events in memory, however long its watches go
+// unread.
 func TestWatchHubMemoryIsBoundedByHistory(t *testing.T) {
 	const limit = 100 * eventOverheadBytes
 	h := NewHub(1, limit)
@@ -275,8 +274,8 @@ func BenchmarkWatchPublish(b *testing.B) {
 	}
 }
 
-// A watch that starts from a snapshot's state before the hub learns of that snapshot misses
-// nothing, and an older watch gets ErrLagged.
+// When a node installs a snapshot, a watch that started from the snapshot's revision misses no
+// events, and an older watch gets ErrLagged.
 func TestWatchFromSnapshotStateMissesNothing(t *testing.T) {
 	h := NewHub(1, 1<<20)
 	register := func(seen uint64) *Watch {
