@@ -8,8 +8,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// The report's next step names the disk that refuses writes, even if other disks are slow or have
-// less free space.
+// When one member's disk is so full that it refuses writes, the health report tells the operator to
+// fix that disk before any other.
 func TestNextNamesTheFullDisk(t *testing.T) {
 	f := healthy(3)
 	f.status(0).DiskFree, f.status(0).SlowestWrite = 200<<20, 2*time.Second

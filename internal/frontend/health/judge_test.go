@@ -15,7 +15,7 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// Judge produces a report without control characters for arbitrary responses of members.
+// The health report contains no control characters, whatever the members respond.
 func TestReportIsPrintableForAnyResponses(t *testing.T) {
 	const seed = 1
 	rnd := rand.New(rand.NewPCG(seed, 0))
@@ -58,7 +58,7 @@ func TestReportIsPrintableForAnyResponses(t *testing.T) {
 	}
 }
 
-// The report is the same when the members' responses are reordered or duplicated.
+// The health report stays the same when the members' responses are reordered or duplicated.
 func TestReportIgnoresOrderAndDuplicates(t *testing.T) {
 	f := healthy(5)
 	f.lose(refused, time.Minute, 3)
@@ -74,8 +74,8 @@ func TestReportIgnoresOrderAndDuplicates(t *testing.T) {
 	}
 }
 
-// An unreachable member causes one finding, even if the caller probed it at another address than
-// the cell has for it.
+// The health report lists an unreachable member only once, even if that member is known under two
+// addresses.
 func TestDownMemberWithOtherAddressCountsOnce(t *testing.T) {
 	f := healthy(3)
 	f.lose(refused, time.Minute, 2)
@@ -99,8 +99,8 @@ func TestReportIgnoresDeposedLeader(t *testing.T) {
 	}
 }
 
-// A newly admitted node that knows no members yet reports a partial view, so that no operator
-// replaces the next machine too early.
+// On a new node that does not know the other members yet, the health report says that its view is
+// partial. An operator could otherwise replace the next machine too early.
 func TestNewMemberReportsPartialView(t *testing.T) {
 	r := Judge([]chubby.Probed{{Addr: "web-2:8900", Status: chubby.Status{
 		ID: "web-2", Cell: "orders", CellID: "c0ffee", Role: chubby.RoleNonvoter, LeaderID: "web-0", Term: 7,

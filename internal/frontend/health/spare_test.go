@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// When a voter fails the probe but the Raft leader heard from it recently, the summary uses the
-// leader's count of tolerated failures.
+// When the health check cannot reach a voter that the Raft leader still reaches, the report trusts
+// the leader's count of how many members may fail.
 func TestUnprobedVoterCountsByTheLeader(t *testing.T) {
 	for tolerated, want := range []string{"none may fail", "one may fail"} {
 		f := healthy(3)
@@ -22,8 +22,8 @@ func TestUnprobedVoterCountsByTheLeader(t *testing.T) {
 	}
 }
 
-// The summary does not say that one member may fail when the Raft leader refuses connections and
-// the followers still name it.
+// Just after the Raft leader crashes, while its followers have not noticed yet, the health report
+// must not claim that another member may fail.
 func TestCrashedLeaderIsNoSpare(t *testing.T) {
 	f := healthy(3)
 	f.answers[0] = chubby.Probed{Addr: f.answers[0].Addr, Err: syscall.ECONNREFUSED}
@@ -32,8 +32,8 @@ func TestCrashedLeaderIsNoSpare(t *testing.T) {
 	}
 }
 
-// The status line of the witness shows a register error at once, before the error becomes a
-// finding.
+// The health report shows an error from the witness (the external store that casts the third vote)
+// as soon as the error occurs.
 func TestWitnessLineShowsFirstFailure(t *testing.T) {
 	f := twoNodes()
 	for i := range 2 {

@@ -345,8 +345,8 @@ func TestJoinRefusesTwoCells(t *testing.T) {
 	})
 }
 
-// A node that lost the disk with which it bootstrapped asks the cell for admission, and reports the
-// Raft leader's reason for waiting.
+// A founding node that restarts with an empty disk asks to join the existing cell, and reports the
+// Raft leader's reason for making it wait.
 func TestNodeWithNewDiskAsksForAdmission(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)
@@ -386,8 +386,8 @@ func inCell(t *testing.T, w *testNetwork, suffrage raft.ServerSuffrage, wish boo
 	return n, lead
 }
 
-// A healthy voter sends no membership requests until a check is triggered, and a nonvoter that
-// wants a vote asks for it.
+// A node sends membership requests to the Raft leader only when it has a reason, such as being a
+// nonvoter that wants to become a voter.
 func TestMemberAsksLeaderOnlyWhenNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, lead := inCell(t, new(testNetwork), raft.Voter, true)
@@ -410,8 +410,8 @@ func TestMemberAsksLeaderOnlyWhenNeeded(t *testing.T) {
 	})
 }
 
-// A node leaves the cell and records its removal only when the Raft leader confirms the removal,
-// not because of its own log.
+// A node that is missing from the member list in its own Raft log stays in the cell until the Raft
+// leader confirms that it was removed.
 func TestNodeLeavesOnlyWhenLeaderSaysRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, lead := inCell(t, new(testNetwork), raft.Voter, false)
@@ -439,8 +439,8 @@ func TestNodeLeavesOnlyWhenLeaderSaysRemoved(t *testing.T) {
 	})
 }
 
-// A node accepts Raft traffic from members, and from non-members only bootstrap calls and, while
-// there is no Raft leader, vote requests.
+// A node accepts Raft traffic only from members of its cell. Other nodes may only ask about
+// bootstrapping, or request votes while there is no Raft leader.
 func TestAuthorizeLimitsNonMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, _ := inCell(t, new(testNetwork), raft.Voter, false)

@@ -14,8 +14,8 @@ import (
 	"github.com/chubbygo/chubby/internal/node/leadership"
 )
 
-// The resolver runs one DNS lookup at a time and waits no longer than its caller allows. An address
-// stays current for a few seconds after it leaves DNS, and is remembered for longer.
+// The DNS resolver runs one lookup at a time, stops waiting at the caller's timeout, and keeps an
+// address for a while after it disappears from DNS.
 func TestResolverBoundsWaitsAndKeepsAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// A node leaves the bootstrap to other nodes only if seven of them have smaller IDs, even while an
-// address is unreachable.
+// When eight nodes start together, the seven with the smallest IDs are responsible for
+// bootstrapping the cell, and the eighth waits for them.
 func TestOnlyNodesBeyondSevenAwaitFounders(t *testing.T) {
 	round := map[string]Heard{"z:1": silence}
 	addrs := []string{"z:1"}
@@ -24,8 +24,8 @@ func TestOnlyNodesBeyondSevenAwaitFounders(t *testing.T) {
 	}
 }
 
-// A node that waits for the founders polls all addresses again soon after a founder has a Raft
-// leader, is gone or is replaced, and otherwise after a few seconds.
+// A node that waits for other nodes to bootstrap the cell stops waiting as soon as one of them has
+// a Raft leader, disappears or is replaced. Otherwise it stops after a few seconds.
 func TestAwaitFoundersReturns(t *testing.T) {
 	const soon = founderProbeInterval
 	for _, c := range []struct {

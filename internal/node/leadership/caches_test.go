@@ -14,8 +14,7 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// The Raft leader refuses all cache requests once its term has ended and it cannot confirm its
-// leadership.
+// A former Raft leader refuses a client's requests to cache a key or to keep its cache valid.
 func TestCacheGrantIsConfirmed(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, b *bench, lead *testNode) {
 		term, session := lead.term.Load(), lead.session(sessionLease, true)
@@ -55,8 +54,8 @@ func keeps(t *testing.T, term *Term, member raft.ServerID) *wire.CacheAnswer {
 	return a
 }
 
-// Before a handover, the Raft leader waits until each member has confirmed an empty cache or its
-// cache lease has expired. The leader does not wait for caching clients.
+// Before the Raft leader hands over leadership, it waits until every member has emptied its read
+// cache or that cache has expired.
 func TestHandoverWaitsForMemberCachesToEmpty(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		session := lead.session(sessionLease, true)
@@ -94,8 +93,8 @@ func TestHandoverWaitsForMemberCachesToEmpty(t *testing.T) {
 	})
 }
 
-// The Raft leader lets no member cache a key during a handover. That includes requests that began
-// earlier, even if the handover is then cancelled.
+// While the Raft leader hands over leadership, it refuses members' requests to cache a key,
+// including requests that were already in progress.
 func TestNoCacheGrantDuringHandover(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		for _, stays := range []bool{false, true} {
@@ -127,7 +126,8 @@ func TestNoCacheGrantDuringHandover(t *testing.T) {
 	})
 }
 
-// The Raft leader lets no member cache a key while it has no read lease from a quorum.
+// The Raft leader lets members cache keys only while it holds a read lease, which is a quorum's
+// promise not to elect another leader for a short time.
 func TestMemberCachingNeedsReadLease(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, b *bench, lead *testNode, term *Term) {
 		for _, s := range b.nodes {
@@ -145,8 +145,8 @@ func TestMemberCachingNeedsReadLease(t *testing.T) {
 	})
 }
 
-// The index in the response to a cache fill is at least the index of every write that was applied
-// before the request.
+// When the Raft leader lets a member cache a key, it responds with a log index that covers every
+// earlier write, so that the member does not cache a stale value.
 func TestFillIndexCoversRegistration(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		for range 10 {

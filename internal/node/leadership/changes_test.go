@@ -24,8 +24,8 @@ func announceOf(term *Term, server raft.ServerID, d time.Duration) (*wire.Member
 	})
 }
 
-// A Raft leader that has lost its quorum does not tell an unknown node that it was removed. A
-// successor may have admitted that node, and removal is final.
+// A Raft leader without a quorum never tells a node that it was removed from the cell, because a
+// newer leader may have just admitted that node.
 func TestOnlyALeaderSaysRemoved(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
 		l := lead.term.Load()
@@ -127,7 +127,8 @@ func TestMembershipChangesRunOneAtATime(t *testing.T) {
 	})
 }
 
-// A quorum check that waits for a dead voter succeeds through a voter that is promoted meanwhile.
+// When the Raft leader is waiting for a dead voter to confirm its leadership, a newly promoted
+// voter can confirm it instead.
 func TestQuorumCheckCountsNewlyPromotedVoter(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		var others []*testNode

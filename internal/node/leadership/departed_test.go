@@ -12,7 +12,8 @@ func followersOf(b *bench, lead *testNode) []*testNode {
 	return slices.DeleteFunc(slices.Clone(b.nodes), func(n *testNode) bool { return n == lead })
 }
 
-// The leader keeps no record of a removed voter, and never gives its cache number to another member.
+// After a voter is removed, the Raft leader forgets it, and never reuses the number that identified
+// that voter's read cache.
 func TestRemovedMemberLeavesNoRecords(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		term, followers := lead.term.Load(), followersOf(b, lead)
@@ -45,7 +46,8 @@ func TestRemovedMemberLeavesNoRecords(t *testing.T) {
 	})
 }
 
-// The leader's quorum check counts a member that has lost its vote and got it back.
+// A member that was demoted and then promoted again counts towards the quorum that confirms the
+// Raft leader's leadership.
 func TestQuorumCheckCountsVoterThatReturns(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		term, followers := lead.term.Load(), followersOf(b, lead)

@@ -19,8 +19,8 @@ func (s *testNode) confirmIn(t *testing.T, d time.Duration) {
 	time.Sleep(leaseTick)
 }
 
-// The Raft leader does not count repeated losses of quorum against a short lease, but counts them
-// against a lease that is long enough to survive them.
+// During repeated brief losses of quorum, the Raft leader stops the countdown of short session
+// leases, but lets long leases keep running.
 func TestRepeatedOutagesCountOnlyForLongLeases(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, _ *bench, n *testNode) {
 		const outage, outages = 500 * time.Millisecond, 6
@@ -71,8 +71,8 @@ func TestSteadilySlowRoundsCountForShortLeases(t *testing.T) {
 	})
 }
 
-// An idle leader notices an outage that ends just after a lease would, and leaves the holder time to
-// renew afterwards.
+// When a network outage lasts slightly longer than a session's lease, an idle Raft leader gives the
+// client time to renew the session afterwards.
 func TestOutageAtEndOfLeaseLeavesTimeToRenew(t *testing.T) {
 	for phase := time.Duration(0); phase < auditInterval; phase += auditInterval / 4 {
 		inCell(t, 3, func(t *testing.T, _ *bench, n *testNode) {

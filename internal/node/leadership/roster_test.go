@@ -7,8 +7,8 @@ import (
 	"github.com/chubbygo/chubby/internal/node/votes"
 )
 
-// The Raft leader measures a member's liveness in checks and not in clock time, so that its own
-// pause makes no member look dead. Checks without a quorum do not count.
+// The Raft leader measures how long a member has been up or down by counting health checks, so that
+// a pause of the leader itself makes no member look dead.
 func TestLivenessCountsChecksNotClockTime(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		term := New(lead.Node, lead.Raft.CurrentTerm()) // It makes no checks by itself.

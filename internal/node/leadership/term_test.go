@@ -26,7 +26,8 @@ func TestVoterConfirmsOnlyCurrentTerm(t *testing.T) {
 	})
 }
 
-// Stands reports true only for a Term that has raft's current number and has not ended.
+// Term.Stands reports that the node still leads only while the term is Raft's current term and has
+// not been ended.
 func TestTermStandsOnlyWhileCurrent(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		for number, want := range map[uint64]bool{n.Raft.CurrentTerm(): true, n.Raft.CurrentTerm() + 1: false} {
@@ -53,8 +54,8 @@ func FuzzParseFoundAnswer(f *testing.F) {
 	})
 }
 
-// The Raft leader counts a member as unreachable from the start of its term, even if the term takes
-// long to become ready.
+// A new Raft leader that has never heard from a member reports that member as unreachable since the
+// start of the leader's term.
 func TestUnreachableTimeCountsFromTermStart(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
 		term := New(lead.Node, lead.Raft.CurrentTerm())

@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// The Raft leader accepts membership changes only from members. An authenticated non-member may
-// only ask about its own admission.
+// The Raft leader accepts requests to change the membership only from members, except that a new
+// node may ask to join.
 func TestOnlyMembersMayChangeMembership(t *testing.T) {
 	inThree(t, func(t *testing.T, nodes []*Node, lead *Node) {
 		remove := wire.KindMember.AppendMemberCall(nil, &wire.MemberCall{Op: wire.MemberRemove, Server: string(nodes[0].server)})

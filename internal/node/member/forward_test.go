@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// The Raft leader refuses a forwarded write that waits for a client's cache, so that the other
-// commands in its frame get their responses. Sent alone, the write waits and succeeds.
+// When a follower forwards a batch of writes and one must wait for a client's cache to expire, the
+// Raft leader refuses that write so that the others are not delayed.
 func TestBlockedCommandDoesNotDelayItsBatch(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		w := newCaller(t, n)

@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// A write that a node dequeued in an earlier term of its leadership is not executed while a client
-// may still cache the key from another Raft leader in between.
+// A node that loses and regains Raft leadership does not complete an old pending write while a
+// client may still cache the key's previous value.
 func TestWriteTakenUnderEarlierLeadership(t *testing.T) {
 	inThree(t, func(t *testing.T, nodes []*Node, a *Node) {
 		newCaller(t, a).set(t, "/f", []byte("old"))

@@ -7,8 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A member configures raft with pre-vote and without the options that chubby cannot tolerate.
-// Package transport gives the reasons.
+// A member enables Raft pre-vote and turns off the hashicorp/raft options that are unsafe for
+// chubby. Package transport gives the reasons.
 func TestRaftConfigAvoidsUnsafeOptions(t *testing.T) {
 	n := found(t, Config{}, "n0")[0]
 	c := n.raftConfig()

@@ -16,7 +16,8 @@ import (
 	"github.com/chubbygo/chubby/internal/node/member"
 )
 
-// Open logs a warning that names each missing private field of raft, and nothing if raft has them all.
+// Open logs a warning if the linked version of hashicorp/raft lacks private fields that chubby
+// uses, and names each missing field.
 func TestOpenWarnsOfMissingRaftFields(t *testing.T) {
 	warning := regexp.MustCompile(`level=WARN msg="unsupported version of hashicorp/raft" .*missing=(\S+)`)
 	for _, c := range []struct {

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The log refuses a whole batch if one of its entries was admitted in an earlier term than the term
-// in which raft stores it.
+// The Raft log refuses to store a batch if it contains a command that the leader accepted in an
+// earlier term.
 func TestLogRefusesEntryAdmittedInEarlierTerm(t *testing.T) {
 	l := raftLog{raft.NewInmemStore(), func() (uint64, uint64) { return 0, 0 }, func() uint64 { return 0 }, new(atomic.Bool), func() uint64 { return 0 }, nil}
 	entry := func(index, term, admitted uint64) *raft.Log {
@@ -32,8 +32,8 @@ func TestLogRefusesEntryAdmittedInEarlierTerm(t *testing.T) {
 	}
 }
 
-// Log compaction keeps some entries below the snapshot, and more for a lagging follower. Deleting a
-// conflicting suffix or the whole log keeps nothing extra.
+// Compacting the Raft log after a snapshot keeps some older entries so that followers can catch up.
+// Other deletions from the log remove exactly the requested range.
 func TestCompactionKeepsTrailingEntries(t *testing.T) {
 	const last = 400
 	for _, c := range []struct {

@@ -47,7 +47,8 @@ func renewBehindSlowLeader(t *testing.T, meanwhile func(t *testing.T, lead, foll
 	})
 }
 
-// A follower that gives up on a live leader for a moment still gets the answer to its KeepAlive.
+// A follower that briefly loses contact with a healthy Raft leader still gets the response to its
+// pending session renewal (KeepAlive).
 func TestKeepAliveOutlastsLostContact(t *testing.T) {
 	renewBehindSlowLeader(t, func(t *testing.T, _, follower *Node) bool {
 		changed := follower.proposer.route().changed

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A Raft leader whose term is not ready yet still counts a dead voter, and reports that no further
-// voter may fail.
+// When one of three voters is dead, a new Raft leader reports that the cell tolerates no further
+// failure, even before that leader is ready to serve requests.
 func TestToleratedBeforeTermOpens(t *testing.T) {
 	inThree(t, func(t *testing.T, nodes []*Node, lead *Node) {
 		lost := nodes[0]

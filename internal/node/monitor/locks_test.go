@@ -12,8 +12,8 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// Concurrent lock surveys use at most a twentieth of one CPU, and callers that get no turn receive
-// the last result or ErrOverloaded.
+// However many callers ask for the list of locks, the monitor spends at most 5% of one CPU on
+// building it. Excess callers get the previous list or ErrOverloaded.
 func TestLockSurveysUseBoundedCPU(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := surveyLimiter{running: make(chan struct{}, 1)}

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// The monitor reports the approximate age or a lower bound for every revision, from a bounded
-// number of samples. The test simulates two weeks with busy, idle and offline periods.
+// The monitor estimates how long ago each revision was written, although it stores only a limited
+// number of timestamps. The test simulates two weeks of busy, idle and offline periods.
 func TestRevisionAgesAreApproximatelyRight(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var c revisionTimes

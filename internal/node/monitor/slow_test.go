@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// The monitor attributes lasting slowness to the process, the disk or the remote side, and ignores
-// a single pause.
+// When responses stay slow, the monitor identifies the cause as the local process, the disk or the
+// remote side. It ignores a single pause.
 func TestSlownessIsAttributedToItsCause(t *testing.T) {
 	const ms = time.Millisecond
 	lasting := func(checks int, answer, scheduler, write time.Duration) []slowSample {

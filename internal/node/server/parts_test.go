@@ -28,8 +28,8 @@ func (s *endless) nextPart(context.Context, partCall) ([]byte, bool, error) {
 	return nil, true, nil
 }
 
-// However a cursor ends, the member closes its source exactly once, never while the source produces
-// a part, and frees the cursor's slot.
+// A member that sends a long response in parts closes the data source exactly once, however the
+// transfer ends, and never while it is reading from that source.
 func TestCursorIsClosedOnce(t *testing.T) {
 	kind := &cursorKind{"test", 1, time.Second}
 	endBusy := func(t *testing.T, r *cursorTable, s *endless) {
@@ -78,8 +78,8 @@ func TestCursorIsClosedOnce(t *testing.T) {
 	}
 }
 
-// The cursor table refuses a duplicate number, a cursor above its kind's limit, a call of the wrong
-// kind, and two concurrent calls on one cursor.
+// When a client fetches long responses in parts, the member refuses invalid requests, such as
+// reusing a response's ID or fetching two parts of one response at once.
 func TestCursorTableRefusesInvalidUse(t *testing.T) {
 	one, other := &cursorKind{"one", 1, 0}, &cursorKind{"other", 1, 0}
 	r, s, surplus := new(cursorTable), new(endless), new(endless)

@@ -21,8 +21,8 @@ func (withoutLocks) LocksFor(context.Context, string, *wire.LocksCall) (*wire.Lo
 	return nil, errors.ErrUnsupported
 }
 
-// A member lets a client track a session that the member does not know yet, and stops that once the
-// session turns out to belong to another principal.
+// When a client subscribes to the events of a session that turns out to belong to another user, the
+// member cancels the subscription.
 func TestClientsTrackOnlyTheirOwnSessions(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	m := withoutLocks{member.New(member.Config{Life: life.New(log, func() {}), Logger: log})}
@@ -80,8 +80,8 @@ func TestClientsTrackOnlyTheirOwnSessions(t *testing.T) {
 	}
 }
 
-// A member sends a permanent refusal as an error that ends the client's call, and other failures as
-// outcomes that the client can retry.
+// A member that refuses a client's call tells the client whether the failure is permanent or the
+// call can be retried.
 func TestOnlyPermanentRefusalsBecomeErrors(t *testing.T) {
 	for _, x := range []struct {
 		err  error

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A node with an empty directory replaces the member with its ID only if that member is
-// unreachable, AutoReplace or an operator allows it, and a quorum remains.
+// A node that lost its disk may replace its old membership only if the old member is unreachable, a
+// quorum remains, and an operator or the AutoReplace option allows it.
 func TestEmptyNodeReplacesOnlyDeadMember(t *testing.T) {
 	const after = 5 * time.Minute
 	well, dead, away := Liveness{true, time.Hour}, Liveness{false, after}, Liveness{false, after - time.Minute}

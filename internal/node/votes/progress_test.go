@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// The Raft leader promotes a nonvoter that follows the log at a steady distance of less than a
-// second, and no nonvoter whose disk hangs or that falls further behind.
+// The Raft leader promotes a nonvoter that stays less than a second behind the log, but not one
+// that lags more or whose disk hangs.
 func TestPromotionOfLaggingNonvoter(t *testing.T) {
 	const ms = time.Millisecond
 	lagsBy := func(d time.Duration) func(time.Duration) time.Duration {
@@ -63,7 +63,8 @@ func TestPromotionOfLaggingNonvoter(t *testing.T) {
 	}
 }
 
-// A nonvoter that was slow in the past gets no vote until it has the entry that tests its disk.
+// The Raft leader promotes a previously slow nonvoter only after that nonvoter has stored a new log
+// entry, which proves that its disk works.
 func TestSlowNonvoterMustPassDiskTest(t *testing.T) {
 	cell := tableOf("TTTs", testRules(false, 0))
 	m := &cell.Members[3]

@@ -31,8 +31,8 @@ func (s *stage) wantCandidates(want string) {
 	}
 }
 
-// Candidates lists the leader first, then standbys by priority and newest first, and a just-started
-// candidate last. Candidates without a Priority are only counted.
+// Candidates lists an election's leader first, followed by the standbys in the order in which they
+// would take over. Candidates without a Priority are counted but not named.
 func TestCandidatesAreListedInSuccessionOrder(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		s.wantCandidates("; 0 others")
@@ -50,8 +50,8 @@ func TestCandidatesAreListedInSuccessionOrder(t *testing.T) {
 	})
 }
 
-// A preempted leader's function sees ErrStepDown as its context's cause, and keeps the lock until
-// it returns. RunLeader logs the function's error and campaigns again.
+// When a candidate with higher priority displaces the leader, the leader's function is cancelled
+// with ErrStepDown and keeps the lock until it returns. RunLeader then campaigns again.
 func TestPreemptedLeaderKeepsLockUntilItReturns(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		c := s.cell.Node(0)
@@ -80,8 +80,8 @@ func TestPreemptedLeaderKeepsLockUntilItReturns(t *testing.T) {
 	})
 }
 
-// A candidate that may not read the election logs that its Priority has no effect and cannot call
-// Switchover, but still waits in the queue and can lead.
+// A candidate without read permission on the election's path can still become leader, but it logs
+// that its Priority has no effect and cannot call Switchover.
 func TestPriorityNeedsReadPermission(t *testing.T) {
 	run(t, "", 3, withDir, func(s *stage) {
 		c, ctx := s.cell.Node(0), s.Context()
@@ -139,8 +139,8 @@ func TestCachedReadsShowLeaderAfterSwitchover(t *testing.T) {
 	})
 }
 
-// Session.RunLeader returns ErrSessionExpired when its session ends, even while it waits outside
-// the lock's queue behind candidates of higher priority.
+// Session.RunLeader returns ErrSessionExpired if its session ends while it is waiting behind
+// candidates of higher priority.
 func TestStandbyRunLeaderReturnsWhenSessionEnds(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		for _, name := range []string{"a", "b"} {

@@ -23,8 +23,8 @@ func TestStandbySucceedsLeaderThatCrashedAndRestarted(t *testing.T) {
 	})
 }
 
-// A healthy standby takes over from a leader that crashes, even if that leader restarts with a
-// higher priority during its lock-delay.
+// A healthy standby takes over from a crashed leader, even if that leader restarts with a higher
+// priority during the wait before its lock is granted again (the lock-delay).
 func TestRestartedLeaderStaysBehindDuringLockDelay(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		delay := chubby.LockDelay(10 * time.Second)
@@ -43,8 +43,8 @@ func TestRestartedLeaderStaysBehindDuringLockDelay(t *testing.T) {
 	})
 }
 
-// The preferred replica takes leadership back after each of two crashes or five updates, even with
-// a second standby waiting.
+// The replica with the highest priority becomes leader again each time it restarts after a crash or
+// an update, even if another standby is waiting.
 func TestPreferredReplicaPreemptsAfterEachRestart(t *testing.T) {
 	for how, times := range map[string]int{"crash": 2, "update": 5} {
 		run(t, how, 1, withDir, func(s *stage) {

@@ -50,8 +50,8 @@ func (s *stage) leadingCandidate() chubby.Candidate {
 	return list[0]
 }
 
-// A preempted leader that does not return shows in the status, the metrics, the list of candidates
-// and its own liveness probe, until it returns.
+// When a leader is told to step down but its function does not return, the status page, the metrics
+// and the leader's liveness probe all report it as stuck.
 func TestStuckLeaderIsReportedUntilItReturns(t *testing.T) {
 	run(t, "", 2, withDir, func(s *stage) {
 		own, other := chubbyhttp.Handler("", s.cell.Node(0)), chubbyhttp.Handler("", s.cell.Node(1))
@@ -86,7 +86,8 @@ func TestStuckLeaderIsReportedUntilItReturns(t *testing.T) {
 	})
 }
 
-// The status reports a stuck leader in a remote client, even if no successor is waiting.
+// The status page reports a leader whose function ignores cancellation, even if that leader is a
+// remote client and no other candidate is waiting.
 func TestStuckRemoteLeaderIsReported(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		client := s.cell.Dial()
@@ -98,8 +99,8 @@ func TestStuckRemoteLeaderIsReported(t *testing.T) {
 	})
 }
 
-// After an eviction the status still reports the function that keeps running, and no longer suggests
-// evict, which would hit the new leader.
+// When an evicted leader's function keeps running, the status page still warns about it, but stops
+// suggesting chubby evict, which would now remove the new leader.
 func TestEvictedLeaderThatKeepsRunningIsReported(t *testing.T) {
 	run(t, "", 2, withDir, func(s *stage) {
 		s.startStuck(s.cell.Node(0).Client, nil)
@@ -114,7 +115,8 @@ func TestEvictedLeaderThatKeepsRunningIsReported(t *testing.T) {
 	})
 }
 
-// With HideNames or access control lists, the pages report a stuck leader without its path.
+// When key names are hidden by HideNames or access control lists, the HTTP status pages report a
+// leader that fails to stop without revealing the election's path.
 func TestStuckLeaderKeepsHiddenPathSecret(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		node := s.cell.Node(0)
@@ -146,7 +148,8 @@ func TestLivezRefusesInvalidStuckLimit(t *testing.T) {
 	})
 }
 
-// A member that hides an election's path gives its metrics the same path_hash as a remote client.
+// A member that hides key names labels an election's metrics with the same hash of the path
+// (path_hash) as a remote client does.
 func TestElectionMetricsSharePathHash(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		node, client := s.cell.Node(0), s.cell.Dial()

@@ -43,8 +43,8 @@ func TestToLeaderWarnsOfUnusableAddress(t *testing.T) {
 	}
 }
 
-// During a Switchover, ToLeader closes event streams of GET requests at once, but gives other open
-// responses time to finish.
+// When leadership moves, the ToLeader HTTP middleware closes event streams of GET requests at once,
+// but gives other responses time to finish.
 func TestSwitchoverClosesEventStreamsAndDrainsOthers(t *testing.T) {
 	for _, tc := range []struct {
 		name, method, contentType string

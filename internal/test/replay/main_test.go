@@ -73,8 +73,8 @@ func TestUnsupportedGoIsNamed(t *testing.T) {
 	}
 }
 
-// compareTraces ignores the order of traces, but fails if traces differ, are missing or are absent
-// altogether.
+// compareTraces accepts two test runs that print the same execution traces in any order, and fails
+// if the traces differ or there are none.
 func TestCompareTracesIgnoresOnlyOrder(t *testing.T) {
 	const a, b, c = "x.go:1: replay: A, trace 0a\n", "replay: B, trace 0b\n", "replay: B, trace 0c\n"
 	if n, err := compareTraces(a+"ok 1s\n"+b, b+a+"ok 2s\n"); n != 2 || err != nil {

@@ -24,12 +24,13 @@ func runCrashLoop(t *testing.T, step string, releaseOnCrash bool) {
 	})
 }
 
-// A healthy candidate follows a leader that crashes and restarts before its lease has expired.
+// When the leader crashes and restarts before its lease expires, a healthy standby takes over.
 func TestFleetReplacesCrashingLeader(t *testing.T) {
 	runCrashLoop(t, "crash loop", false)
 }
 
-// A healthy candidate follows a leader that crashes and restarts during its lock-delay.
+// When the leader crashes and restarts during the wait before its lock is granted again (the
+// lock-delay), a healthy standby takes over.
 func TestFleetReplacesCrashingLeaderWithLockDelay(t *testing.T) {
 	runCrashLoop(t, "crash loop with lock-delay", true)
 }

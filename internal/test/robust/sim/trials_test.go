@@ -60,8 +60,8 @@ func TestLocksAreFreeAfterAllMembersRestart(t *testing.T) { quietly(t, Deploy, 2
 // messages are dropped.
 func TestCellRecoversWhenLeaderLosesLargePackets(t *testing.T) { quietly(t, Narrow, 2) }
 
-// A member whose disk was rolled back does not help to form a quorum that lacks acknowledged
-// writes.
+// A member whose disk was restored to an older state never helps to elect a Raft leader that lacks
+// acknowledged writes.
 func TestRolledBackDiskDoesNotVote(t *testing.T) { quietly(t, SetBack, 2) }
 
 // When a copy of a member's machine starts, the copy stops and the original member continues.
