@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// LoadEnv warns about a node that would elect itself, and LoadDialEnv does not, because a remote
-// client is no node.
+// LoadEnv warns that every replica would elect itself if no peers, join address or data directory
+// are set. LoadDialEnv, for remote clients, gives no such warning.
 func TestLoadEnvWarnsAboutCellOfItsOwn(t *testing.T) {
 	node := func() error { _, err := LoadEnv(); return err }
 	client := func() error { _, err := LoadDialEnv(); return err }

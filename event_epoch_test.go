@@ -56,8 +56,8 @@ func (c replaceableCell) set(path, value string) {
 	}
 }
 
-// A remote client that observes a file gets the contents in a new cell, although both cells have
-// written the file at the same revision.
+// After the cell is replaced by a new one, Observe delivers a file's new contents, even if the file
+// has the same revision number as before.
 func TestObserveYieldsFileOfNewCell(t *testing.T) {
 	withReplaceableCell(t, func(t *testing.T, cell replaceableCell) {
 		cell.set("/config", "old")
@@ -75,8 +75,8 @@ func TestObserveYieldsFileOfNewCell(t *testing.T) {
 	})
 }
 
-// A remote client's FastGet that waits while the cell is replaced gets an answer from the new cell,
-// although that cell has not reached the revision that the client has seen.
+// After the cell is replaced by a new one, FastGet returns the new cell's value without waiting for
+// that cell to reach the old cell's revision number.
 func TestFastGetDoesNotWaitForRevisionOfOldCell(t *testing.T) {
 	withReplaceableCell(t, func(t *testing.T, cell replaceableCell) {
 		for range 20 {
@@ -95,8 +95,8 @@ func TestFastGetDoesNotWaitForRevisionOfOldCell(t *testing.T) {
 	})
 }
 
-// A slow loop over a watch does not get the old cell's events after its client has moved to a new
-// cell, because the client's reads would then wait for their revisions.
+// After the cell is replaced by a new one, a watch returns ErrLagged instead of the old cell's
+// buffered events. Otherwise later reads would wait for the old cell's revision numbers.
 func TestSlowWatchDropsEventsOfOldCell(t *testing.T) {
 	withReplaceableCell(t, func(t *testing.T, cell replaceableCell) {
 		remote := cell.Dial()
@@ -121,8 +121,8 @@ func TestSlowWatchDropsEventsOfOldCell(t *testing.T) {
 	})
 }
 
-// A read through a handle that waits while the cell is replaced fails, although the new cell has a
-// file with the same path and instance.
+// After the cell is replaced by a new one, a read through an old file handle fails with
+// ErrSessionExpired, even if the new cell has a file at the same path.
 func TestHandleDoesNotReadFileOfNewCell(t *testing.T) {
 	withReplaceableCell(t, func(t *testing.T, cell replaceableCell) {
 		cell.set("/config", "old")

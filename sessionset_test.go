@@ -65,7 +65,8 @@ func (c slowRenewals) Renew(ctx context.Context, k *wire.KeepAlive) ([]byte, err
 	return c.Cell.Renew(ctx, k)
 }
 
-// The holder counts a renewed lease from when it sent the KeepAlive, however late the response arrives.
+// A client measures its renewed lease from when it sent the renewal request, not from when the
+// response arrived.
 func TestLeaseCountsFromSending(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		const delay = 2 * time.Second
@@ -84,7 +85,8 @@ func TestLeaseCountsFromSending(t *testing.T) {
 	})
 }
 
-// A lock that is granted while its session is in jeopardy reaches the caller only after the lease is renewed.
+// If a lock is granted after the caller's lease has run out locally, Lock waits for the lease to be
+// renewed before it returns.
 func TestGrantWaitsForSession(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		set := newSessionSet(n, n.cell, endListener(nil))
@@ -103,7 +105,8 @@ func TestGrantWaitsForSession(t *testing.T) {
 	})
 }
 
-// A Client discards a session that an earlier epoch opened, because another client may get its ID in the new epoch.
+// A Client discards a session that was opened before the cell was replaced, because the new cell
+// may give the same session ID to another client.
 func TestSessionOfLastEpochIsNotKept(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		s, err := n.NewSession(t.Context(), SessionOptions{})
@@ -121,7 +124,7 @@ func TestSessionOfLastEpochIsNotKept(t *testing.T) {
 	})
 }
 
-// A Client asks the cell to close a lost session only after the listener has dropped that session's cache.
+// A Client drops an expired session's cached data before it asks the cell to close that session.
 func TestLostSessionEndsHereFirst(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, clock *hook.JumpClock) {
 		cacheDropped, closed := make(endListener), make(chan SessionID, 1)

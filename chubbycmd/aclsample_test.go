@@ -7,7 +7,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// Without -r, chubby acl looks only at the first entries below a large directory, and says so.
+// Without -r, chubby acl checks the permissions of only 100 keys below a large directory, and tells
+// the user so.
 func TestACLWithoutRecursionSamplesLargeTree(t *testing.T) {
 	client, err := chubby.Dial(t.Context(), chubby.DialOptions{Addrs: []string{useCell(t)}})
 	if err != nil {

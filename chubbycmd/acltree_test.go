@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// Changing a directory's lists also changes keys that were created before access control was turned
-// on. Other keys keep their own lists unless -r is given.
+// New permissions on a directory also apply to its keys from before access control was turned on.
+// Newer keys keep their own permissions unless -r is given.
 func TestACLOfDirectoryAppliesToOlderKeys(t *testing.T) {
 	useCell(t)
 	runScript(t, []scriptLine{
@@ -61,8 +61,8 @@ func TestACLOfDirectoryAppliesToOlderKeys(t *testing.T) {
 	})
 }
 
-// Restricting a directory also restricts its files from before access control was turned on, even
-// if the caller can no longer list them.
+// Denying read access to a directory also protects the files that were created in it before access
+// control was turned on.
 func TestClosingADirectoryClosesOlderFiles(t *testing.T) {
 	useCell(t)
 	runScript(t, []scriptLine{
@@ -76,7 +76,7 @@ func TestClosingADirectoryClosesOlderFiles(t *testing.T) {
 	})
 }
 
-// chubby acl splits a list into lines as the cell does, for every kind of line ending.
+// chubby acl edits an access control list correctly whether its lines end in LF, CRLF or CR.
 func TestEditListWithAnyLineEnd(t *testing.T) {
 	for _, end := range []string{"\n", "\r\n", "\r"} {
 		got, err := applyListEdits([]byte("# ops"+end+"alice"+end+"bob"+end), []string{"carol"}, []string{"bob"})

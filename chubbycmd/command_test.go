@@ -73,8 +73,8 @@ func words(t *testing.T, line string) (list []string) {
 	return list
 }
 
-// If releasing a lock hangs, the command says so and a second signal cancels the release. The
-// signal that stopped the program does not cancel it.
+// If releasing a lock hangs during shutdown, the command prints a notice and keeps trying until the
+// user sends a second signal.
 func TestSecondSignalCancelsSlowRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		signals := make(chan os.Signal, 8)

@@ -160,8 +160,8 @@ func commandsIn(text string) (list []string) {
 	return list
 }
 
-// The commands that chubby suggests replace a member that was lost with its disk. chubby does not
-// suggest replacing a member that may only need a restart.
+// An operator can replace a member that lost its disk by running the commands that chubby suggests.
+// chubby suggests no replacement if a restart may be enough.
 func TestSuggestedCommandsReplaceLostMember(t *testing.T) {
 	w := newWard(t, "web-0", "web-1", "web-2")
 	w.start("web-0", "web-1", "web-2")

@@ -10,8 +10,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// chubby status names a flapping election, without changing the cell's health verdict or the exit
-// code.
+// chubby status points out an election whose leader changes too often, but still reports the cell
+// as healthy.
 func TestStatusNamesFlappingElection(t *testing.T) {
 	t.Parallel()
 	o := operate(t, 1, false, listenAnywhere)
@@ -39,7 +39,8 @@ func TestStatusNamesApplicationLeader(t *testing.T) {
 	o.sees(0, "status", "\nleader ", " a leads /jobs  ", "nobody stands by")
 }
 
-// The leader command names on stderr a leader that has published nothing, and leaves stdout as it is.
+// If the leader has published no value, chubby leader prints an empty line on stdout and the
+// leader's name on stderr.
 func TestLeaderWithoutValueIsNamedOnStderr(t *testing.T) {
 	t.Parallel()
 	o := operate(t, 1, false, listenAnywhere, func(o *chubby.Options) { o.SessionLease = time.Minute })
@@ -54,8 +55,7 @@ func TestLeaderWithoutValueIsNamedOnStderr(t *testing.T) {
 	}
 }
 
-// A switchover that times out because the leader does not return suggests evict, and the list of
-// candidates shows that the leader was asked.
+// If the leader does not step down in time, chubby switchover times out and suggests chubby evict.
 func TestSwitchoverThatTimesOutSuggestsEvict(t *testing.T) {
 	t.Parallel()
 	o := operate(t, 1, false, listenAnywhere, func(o *chubby.Options) { o.SessionLease = time.Minute })

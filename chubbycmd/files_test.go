@@ -126,8 +126,8 @@ type fullDisk struct{}
 
 func (fullDisk) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
-// A command that cannot write its output exits as uncertain, so that a script takes the result for
-// neither "no" nor "done".
+// A command that cannot write its output exits with the code for "outcome unknown", so that scripts
+// assume neither success nor failure.
 func TestUnwritableOutputExitsAsUncertain(t *testing.T) {
 	useCell(t)
 	for _, args := range []string{

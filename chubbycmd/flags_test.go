@@ -49,7 +49,8 @@ func TestEmptyConditionChangesNothing(t *testing.T) {
 	}
 }
 
-// The line that is suggested for a missing "--" keeps every flag on the side to which it belongs.
+// If the user forgets "--" before the program, chubby suggests a corrected command line that
+// separates chubby's flags from the program's flags.
 func TestSuggestedLineKeepsFlags(t *testing.T) {
 	bare(t)
 	for line, want := range map[string]string{

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// With a terminal, lock and elect forward every signal except those of Ctrl-C and Ctrl-\.
+// In a terminal, chubby lock and chubby elect forward signals to their program, except for Ctrl-C
+// and Ctrl-\, which the terminal delivers itself.
 func TestOnlyKeyboardSignalsAreLeftToTheTerminal(t *testing.T) {
 	for s, want := range map[syscall.Signal]bool{
 		syscall.SIGINT: true, syscall.SIGQUIT: true,

@@ -2,7 +2,8 @@ package chubbycmd
 
 import "testing"
 
-// No command can leave a cell in which nobody may change the access control lists.
+// chubby refuses any command that would leave nobody with permission to edit the access control
+// lists.
 func TestACLCannotLockOutAllAdministrators(t *testing.T) {
 	useCell(t)
 	runScript(t, []scriptLine{

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// A status page is cut to the terminal's size, so that its verdict never scrolls out of view.
+// The status output is cut to fit the terminal, so that the line with the cell's health stays
+// visible.
 func TestPageIsCutToFitTerminal(t *testing.T) {
 	const report = "HEALTHY  all is well\nnext  a command that is longer than a row\n"
 	const more = "\n/a/long/path/of/a/lock  holder\n/b  holder\n/c  holder\n"

@@ -21,8 +21,8 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// chubby serve exits after a fault that a restart can fix. After other faults it keeps serving its
-// HTTP pages, which explain the fault.
+// chubby serve exits after a fault that a restart can fix, and otherwise stays up to explain the
+// fault on its HTTP pages.
 func TestServeExitsOnlyIfRestartHelps(t *testing.T) {
 	for _, tt := range []struct {
 		fault error
@@ -78,8 +78,8 @@ func TestRepeatedHTTPServerErrorIsLoggedOnce(t *testing.T) {
 	}
 }
 
-// When a node cannot run, chubby serve suggests a fix on that machine, because the rest of the cell
-// may be healthy.
+// When its node cannot run, chubby serve suggests a fix for the local machine only, because the
+// rest of the cell may be healthy.
 func TestServeErrorSuggestsLocalFix(t *testing.T) {
 	for _, tt := range []struct {
 		err        error

@@ -10,7 +10,7 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// The client commands read a variable as the node does.
+// The client commands parse and validate CHUBBY_ environment variables by the same rules as a node.
 func TestVariablesMeanTheSameToAll(t *testing.T) {
 	home := bare(t)
 	secret := write(t, filepath.Join(home, "secret"), strings.Repeat("x", 32))
@@ -49,8 +49,8 @@ func serveOptionsOf(flags map[string]string, args ...string) (chubby.Options, er
 	return c.serveOptions(flags)
 }
 
-// An environment variable overrides ChubbyGo's configuration file, even if the variable is set to
-// the default value.
+// An environment variable overrides a legacy (ChubbyGo) configuration file, even if the variable is
+// set to the default value.
 func TestVariablesOverrideServerFile(t *testing.T) {
 	file := write(t, filepath.Join(bare(t), "server_config.json"), `{"myport": ":8901", "raftstatefilename": "state.hdb",
 		"persistencestrategy": "no", "chubbygomapstrategy": "syncmap", "maxreries": 3}`)
@@ -67,8 +67,8 @@ func TestVariablesOverrideServerFile(t *testing.T) {
 	}
 }
 
-// chubby serve and chubby restore create no cell whose name or directory has unexpanded shell
-// syntax.
+// chubby serve and chubby restore refuse to create a cell whose name or directory contains
+// unexpanded shell syntax.
 func TestServeAndRestoreRejectShellSyntax(t *testing.T) {
 	t.Chdir(bare(t))
 	t.Setenv("CHUBBY_LOG_LEVEL", "error")

@@ -51,7 +51,8 @@ func TestStoppingWatchStopsItsProgram(t *testing.T) {
 	}
 }
 
-// After losing events, chubby watch reports the deleted keys and does not repeat earlier output.
+// When chubby watch has missed events, it catches up by printing the keys deleted meanwhile,
+// without repeating earlier output.
 func TestLaggedWatchReportsDeletions(t *testing.T) {
 	bare(t)
 	addr := cell(t)

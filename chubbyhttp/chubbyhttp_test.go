@@ -129,8 +129,8 @@ func TestNodeWithoutQuorumRunsButIsNotReady(t *testing.T) {
 	})
 }
 
-// A member that stopped for a reason that a restart cannot fix passes /livez but fails /running, so
-// Kubernetes keeps its process and marks the pod as not ready.
+// A node with a fault that no restart can fix passes /livez but fails /running, so Kubernetes marks
+// the pod as not ready instead of restarting it.
 func TestStoppedMemberIsLiveButNotRunning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
@@ -148,8 +148,8 @@ func TestStoppedMemberIsLiveButNotRunning(t *testing.T) {
 	})
 }
 
-// status.json lists the members and settings, and only the Raft leader reports the figures that
-// followers cannot know.
+// status.json lists the members and settings on every node, and adds leader-only statistics on the
+// Raft leader.
 func TestStatusJSONReportsLeaderAndMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)

@@ -13,8 +13,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// A client whose response is in progress during a leader change gets the whole response or an
-// error, whether it is connected to the leader or to a follower.
+// A leader change in the middle of an HTTP response gives the client either the whole response or
+// an error, never a silently truncated response.
 func TestAnswerAtHandoverIsWholeOrFails(t *testing.T) {
 	// events writes "a", and "b" after the time d unless its context ends first.
 	events := func(d time.Duration) http.HandlerFunc {
@@ -83,7 +83,8 @@ func TestAnswerAtHandoverIsWholeOrFails(t *testing.T) {
 	}
 }
 
-// A client sees that its stream was cut even if middleware recovers all panics, with HTTP/1 and HTTP/2.
+// An HTTP client gets an error when its streamed response is aborted, even if the server's
+// middleware recovers all panics.
 func TestCutAnswerFailsBehindRecoveringMiddleware(t *testing.T) {
 	node, err := chubby.Open(chubby.Options{})
 	if err != nil {

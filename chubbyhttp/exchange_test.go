@@ -15,7 +15,8 @@ import (
 	"time"
 )
 
-// Lead returns when the leadership ends, even if a client has stalled in an upload or a download.
+// The HTTP handler's Lead method returns when the leadership ends, even if a client has stalled in
+// an upload or a download.
 func TestStalledClientDoesNotBlockLead(t *testing.T) {
 	node := openNode(t)
 	var cases sync.WaitGroup // most of the time they wait
@@ -69,7 +70,8 @@ func TestStalledClientDoesNotBlockLead(t *testing.T) {
 	}
 }
 
-// Lead returns even if an HTTP/2 client grants a large flow-control window and then stops reading.
+// The HTTP handler's Lead method returns when the leadership ends, even if an HTTP/2 client has
+// stopped reading a large response.
 func TestFrozenHTTP2ClientDoesNotBlockLead(t *testing.T) {
 	runs, began := newSignal()
 	leader := site{tls: true, next: func(w http.ResponseWriter, _ *http.Request) {
@@ -137,8 +139,8 @@ func TestInterruptedBodyEndsTheConnection(t *testing.T) {
 	}
 }
 
-// Stalled uploads, downloads, event streams and WebSockets delay each leader change by at most
-// Drain plus one second. A former leader starts no request and receives no message.
+// Stalled HTTP and WebSocket clients delay a leader change by at most the shutdown timeout (Drain)
+// plus one second, and the old leader does no work afterwards.
 func TestStalledClientsInRollingRestarts(t *testing.T) {
 	var newest, open atomic.Uint64
 	note := func(r *http.Request) {
@@ -288,8 +290,8 @@ func TestFollowerAbortsRequestsToUnreachableLeader(t *testing.T) {
 	})
 }
 
-// No request waits longer than Wait, even while a handler that ignores its context delays the
-// leader change.
+// While a stuck handler delays a leader change, new requests fail with 503 after their configured
+// time limit (Wait).
 func TestWaitLimitAppliesDuringDrain(t *testing.T) {
 	var finish chan struct{}
 	inService(t, func(http.ResponseWriter, *http.Request) { <-finish }, func(t *testing.T, s *service) {

@@ -21,8 +21,8 @@ var (
 	sameRequests = flag.Int("same.requests", 60, "requests for each pair of protocols in TestRandomRequestsSurviveForwarding")
 )
 
-// A random request gives the handler the same input and the client the same response, whether it is
-// sent to the leader or to a follower. The doc comment of ToLeader lists the allowed differences.
+// Randomly generated requests behave the same whether they go to the leader directly or through a
+// follower. The doc comment of ToLeader lists the allowed differences.
 func TestRandomRequestsSurviveForwarding(t *testing.T) {
 	node := openNode(t)
 	for i, tt := range []struct {

@@ -23,8 +23,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// A forwarded GET whose handler panics runs once, even if net/http could retry it on idle
-// connections.
+// If the leader's handler panics on a forwarded GET, the follower does not send the request again,
+// although net/http normally retries a GET.
 func TestPanickingRequestRunsOnce(t *testing.T) {
 	node := openNode(t)
 	for _, tls := range []bool{false, true} {
@@ -47,7 +47,8 @@ func TestPanickingRequestRunsOnce(t *testing.T) {
 	}
 }
 
-// No replica starts a request whose client gave up while there was no leader.
+// If a client cancels its request while there is no leader, the next leader does not execute that
+// request.
 func TestCancelledRequestNeverStarts(t *testing.T) {
 	next := func(_ http.ResponseWriter, r *http.Request) { t.Errorf("%s was begun", r.Method) }
 	inService(t, next, func(t *testing.T, s *service) {
@@ -132,8 +133,8 @@ func TestHandlerDoesNotSeeFollowerCertificate(t *testing.T) {
 	wantPrefix(t, summarize(follower.Transport.RoundTrip(r)), "200 1") // a caller's certificate stays
 }
 
-// A follower forwards a connection upgrade over HTTPS, although the replicas normally use HTTP/2,
-// which has no upgrades. The client sends data before it gets the response.
+// A follower forwards a connection upgrade (as for WebSockets) to an HTTPS leader, although
+// replicas normally use HTTP/2, which has no upgrades.
 func TestUpgradeOverHTTPS(t *testing.T) {
 	node := openNode(t)
 	leader := site{tls: true, next: func(w http.ResponseWriter, _ *http.Request) {
@@ -193,8 +194,8 @@ func TestForwardingThroughProxyTargetsLeader(t *testing.T) {
 	}
 }
 
-// A follower loses no request body when the leader is not ready yet, even if a custom RoundTripper
-// sends the body without waiting for 100 Continue.
+// A forwarded request keeps its whole body when the leader is not ready yet, even if a custom
+// RoundTripper does not wait for 100 Continue.
 func TestRoundTripperKeepsTheBody(t *testing.T) {
 	inService(t, echoBody, func(t *testing.T, s *service) {
 		conns := s.handlers[0].Transport
@@ -211,8 +212,8 @@ func TestRoundTripperKeepsTheBody(t *testing.T) {
 	})
 }
 
-// The leader of another election that has taken over a crashed leader's address refuses requests
-// meant for the crashed leader.
+// A server that reuses a crashed leader's address refuses that leader's requests, even if the
+// server leads a different election.
 func TestLeaderOfOtherElectionRefusesRequest(t *testing.T) {
 	for _, otherCell := range []bool{false, true} {
 		inService(t, func(http.ResponseWriter, *http.Request) { t.Error("next ran") }, func(t *testing.T, s *service) {
@@ -291,7 +292,8 @@ func TestForwardedResponseIsCompressedOnce(t *testing.T) {
 	wantPrefix(t, follower.ask(t, "POST", "/", "order"), "200 order")
 }
 
-// A follower dials the host of the leader's node if the leader has published a wildcard address.
+// If the leader publishes a wildcard address such as [::]:80, a follower forwards requests to the
+// host of the leader's chubby node.
 func TestWildcardAddressUsesHostOfLeaderNode(t *testing.T) {
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -329,8 +331,8 @@ func (listening) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", addr)
 }
 
-// A leader on a remote client logs the problem at once if it publishes a wildcard address, because
-// the cell does not know a remote client's host.
+// A leader that is not a cell member logs advice if it publishes a wildcard address such as
+// [::]:80, because followers cannot work out its host.
 func TestRemoteLeaderWithWildcardAddressIsWarned(t *testing.T) {
 	inService(t, echoBody, func(t *testing.T, s *service) {
 		client := s.cell.Dial()

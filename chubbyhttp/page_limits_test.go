@@ -13,8 +13,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// When a healthy cell refuses calls because it has reached a limit, the status page and a metric
-// name the limit and the readiness probe fails. All three recover once there is room again.
+// While a cell is at a resource limit, its status page and metrics name the limit and its readiness
+// probe fails.
 func TestPagesReportReachedLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1, func(o *chubby.Options) {

@@ -92,8 +92,8 @@ func (p *replica) resign() {
 	<-p.ended
 }
 
-// During a rolling restart that always hits the leader, no request fails, each order runs once, and
-// no leader writes after its successor.
+// While the leader is restarted again and again, every HTTP request succeeds and runs once, and no
+// old leader writes after its successor.
 func TestRollingRestartLosesNoRequest(t *testing.T) {
 	cell := chubbytest.NewCell(t, 3)
 	cell.Leader()

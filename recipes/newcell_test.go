@@ -43,8 +43,8 @@ func replaceCell(t *testing.T, cell *chubbytest.Cell) {
 	waitReady(t, cell)
 }
 
-// A remote client that watches a group gets a member's address in a new cell, although the member
-// has joined both cells at the same revision.
+// After the cell is replaced by a new one, Group.Watch reports a member's new address, even if the
+// member's entry has the same revision number as before.
 func TestGroupWatchYieldsMemberOfNewCell(t *testing.T) {
 	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {
 		join(t, group(t, cell.Node(0)), "a", "old")
@@ -65,8 +65,8 @@ func TestGroupWatchYieldsMemberOfNewCell(t *testing.T) {
 	})
 }
 
-// A remote member's Update that waits while the cell is replaced leaves alone the member that has
-// joined the new cell with the same ID at the same revision.
+// After the cell is replaced by a new one, an Update by an old group member fails instead of
+// overwriting a new member with the same ID.
 func TestUpdateDoesNotChangeMemberOfNewCell(t *testing.T) {
 	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {
 		remote, err := recipes.NewGroup(cell.Dial(), "/svc/web")
@@ -81,7 +81,8 @@ func TestUpdateDoesNotChangeMemberOfNewCell(t *testing.T) {
 	})
 }
 
-// A job that fails after the cell was replaced does not erase the record of a run in the new cell.
+// If a job started in an old cell fails, Locker does not erase the record of a successful run in
+// the replacement cell.
 func TestFailedRunKeepsRecordOfNewCell(t *testing.T) {
 	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx, remote := within(t, 2*time.Minute), cell.Dial()
@@ -107,7 +108,8 @@ func TestFailedRunKeepsRecordOfNewCell(t *testing.T) {
 	})
 }
 
-// A party that waits in Leave while the cell is replaced does not take the new cell's round for its own.
+// If the cell is replaced while a process waits to leave a barrier, Leave returns ErrUncertain,
+// even if the same barrier completes in the new cell.
 func TestLeaveDoesNotReportRoundOfNewCell(t *testing.T) {
 	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {
 		enterTwo := func(c *chubby.Client) (p, q *recipes.Party) {

@@ -107,8 +107,8 @@ func even(t *testing.T, counts map[string]int, instances, parts int) {
 	}
 }
 
-// No part has two workers while 100 instances that share 1,000 parts restart, crash or are
-// partitioned. Every part has a worker again one lease after the last fault.
+// While 100 instances restart, crash or are partitioned, none of their 1,000 shards ever has two
+// workers, and all shards have a worker again one lease after the last fault.
 func TestShardsKeepOneOwnerThroughFaults(t *testing.T) {
 	const instances, parts = 100, 1000
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
@@ -193,7 +193,7 @@ func TestShardsKeepOneOwnerThroughFaults(t *testing.T) {
 	}, noGrace)
 }
 
-// If the work function fails, Shards.Run hands all parts to other instances and returns the error.
+// If the work function fails, Shards.Run hands its shards to other instances and returns the error.
 // A function that finishes early is not called again.
 func TestShardsRunHandsOverPartsOnError(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
@@ -246,7 +246,8 @@ func TestShardsRunHandsOverPartsOnError(t *testing.T) {
 	})
 }
 
-// An instance rejoins even if the cell's disks were full when it opened its new session.
+// An instance rejoins the group that shares the shards, even if the cell's disks were full when the
+// instance opened its new session.
 func TestShardsInstanceRejoinsAfterFullDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()

@@ -11,7 +11,7 @@ import (
 	"github.com/chubbygo/chubby/recipes"
 )
 
-// Update calls the callback of every other Watcher once, but not the caller's own callback.
+// Watcher.Update notifies every other Watcher once, but not the Watcher that made the call.
 func TestWatcherUpdateNotifiesOtherWatchers(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
@@ -51,8 +51,8 @@ func TestWatcherUpdateNotifiesOtherWatchers(t *testing.T) {
 	wantErr(t, err, chubby.ErrBadOptions)
 }
 
-// Update returns quickly during an outage, because its caller is blocked meanwhile, and the other
-// Watchers are notified after the outage.
+// During an outage, Watcher.Update returns quickly instead of blocking its caller, and the other
+// Watchers are notified once the outage ends.
 func TestWatcherUpdateIsDeliveredAfterOutage(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -92,7 +92,7 @@ func TestWatcherUpdateIsDeliveredAfterOutage(t *testing.T) {
 	})
 }
 
-// Update returns an error that a retry cannot fix, such as ErrIsDir.
+// Watcher.Update returns a permanent error, such as ErrIsDir, to its caller instead of retrying.
 func TestWatcherUpdateReturnsPermanentError(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Leader().Client

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// A run with -quick prints all rows for every dimension. The costs are not checked, because they
-// depend on the machine.
+// With -quick, the growth benchmark prints its complete table. The measured costs are not checked,
+// because they depend on the machine.
 func TestQuickRunMeasuresEveryDimension(t *testing.T) {
 	var out strings.Builder
 	if err := run(t.Context(), &out, "", true, time.Millisecond); err != nil {
@@ -21,7 +21,8 @@ func TestQuickRunMeasuresEveryDimension(t *testing.T) {
 	t.Log("\n" + out.String())
 }
 
-// The table shows a ratio in bold if the cost grew faster than the logarithm of the size.
+// The benchmark's table uses bold type for a cost that grows faster than the logarithm of the
+// workload's size.
 func TestReportMarksCostsThatGrowFasterThanLogarithm(t *testing.T) {
 	var out strings.Builder
 	few, many := cost{20 * time.Microsecond, 15 * time.Microsecond, 7000}, cost{90 * time.Microsecond, 15500 * time.Microsecond, 10_000}

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// Go's resolver gets the addresses of a known name from the server, and "not found" for a missing
-// one.
+// The benchmark's DNS server responds to Go's resolver with the addresses of a known name, and with
+// "not found" for a missing name.
 func TestDNSServerAnswersGoResolver(t *testing.T) {
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {

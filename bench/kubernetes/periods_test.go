@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// The record of leaders finds the longest time without a leader and two leaders at once, even if
-// the pods' reports arrive out of order.
+// The benchmark detects leaderless gaps and overlapping leaders, even if the pods' log lines arrive
+// out of order.
 func TestPeriodsFindGapsAndOverlappingLeaders(t *testing.T) {
 	then := now() - time.Minute
 	line := func(word string, second int) string {

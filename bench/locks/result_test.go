@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// evaluate computes from the holder's samples how long it overlapped with the waiter, doubted its
-// lock or stalled.
+// The lock benchmark computes how long two clients both believed that they held the lock, and how
+// long the first client stalled.
 func TestEvaluateMeasuresOverlapDoubtAndStall(t *testing.T) {
 	const s = time.Second
 	tests := []struct {
@@ -63,6 +63,7 @@ func TestEvaluateMeasuresOverlapDoubtAndStall(t *testing.T) {
 	}
 }
 
+// The lock benchmark ignores a half-written last line when it parses a client's samples.
 func TestParseSamplesSkipsUnfinishedLine(t *testing.T) {
 	if got := parseSamples("1 held\n2 he"); len(got) != 1 || got[0] != (sample{1, held}) {
 		t.Errorf("got %v, want only the first sample", got)

@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby/fence"
 )
 
-// The report prints the time between leaders, and fails on two leaders at once or a stale fencing
-// token.
+// The rolling-update benchmark prints the time between leaders, and fails if it sees two leaders at
+// once or a stale fencing token.
 func TestReportMeasuresGapsAndRejectsOverlappingLeaders(t *testing.T) {
 	began := time.Now()
 	led := func(generation uint64, first, last time.Duration, killed bool) leadership {

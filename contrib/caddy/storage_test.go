@@ -24,8 +24,8 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// Caddy keeps the same node across configuration reloads, and closes the node with the last
-// configuration.
+// Caddy keeps the same chubby node across configuration reloads, and closes the node when no
+// configuration uses it any more.
 func TestReloadKeepsNodeOpen(t *testing.T) {
 	t.Setenv("XDG_DATA_HOME", t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())

@@ -142,8 +142,8 @@ func TestSwitchoverLosesNoCall(t *testing.T) {
 	}
 }
 
-// During a rolling restart that always hits the leader, no gRPC call fails, each order runs once,
-// and no leader writes after its successor.
+// While the leader is restarted again and again, every gRPC call succeeds and runs once, and no old
+// leader writes after its successor.
 func TestRollingRestartLosesNoCall(t *testing.T) {
 	cell := chubbytest.NewCell(t, 3)
 	cell.Leader()

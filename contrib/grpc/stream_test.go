@@ -200,8 +200,8 @@ func TestPanicReachesEarlierInterceptors(t *testing.T) {
 	})
 }
 
-// The leader of another election that has taken over a crashed leader's address refuses calls meant
-// for the crashed leader.
+// A gRPC server that reuses a crashed leader's address refuses that leader's calls, even if the
+// server leads a different election.
 func TestLeaderOfOtherElectionRefusesCall(t *testing.T) {
 	inChat(t, func(t *testing.T, c *chat) {
 		if _, err := c.cell.Node(1).Campaign(t.Context(), orders, []byte(c.addr(0))); err != nil {
@@ -217,8 +217,8 @@ func TestLeaderOfOtherElectionRefusesCall(t *testing.T) {
 	})
 }
 
-// A call fails with an error that names the fix if a leader on a remote client publishes a wildcard
-// address. The cell does not know a remote client's host.
+// A gRPC call fails with helpful advice if the leader is not a cell member and publishes a wildcard
+// address, from which clients cannot work out its host.
 func TestWildcardAddressErrorNamesTheFix(t *testing.T) {
 	inChat(t, func(t *testing.T, c *chat) {
 		if _, err := c.cell.Dial().Campaign(t.Context(), orders, []byte("[::]:80")); err != nil {

@@ -39,7 +39,8 @@ func ExampleNewCollector() {
 	// Output: chubby_has_leader is a GAUGE
 }
 
-// A pedantic registry accepts three nodes and two clients of one cell, and has every series of each.
+// Three nodes and two clients can export all their metrics through one strict Prometheus registry
+// without conflicts.
 func TestSeveralSourcesPassPedanticRegistry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
@@ -88,7 +89,8 @@ type fixedSource []chubby.Metric
 
 func (s fixedSource) Metrics() []chubby.Metric { return s }
 
-// A scrape shows the kind, labels and values of each metric, and adds the label source only for a name.
+// A Prometheus scrape shows each metric's type, labels and values, with an extra "source" label if
+// the collector was given a name.
 func TestScrapeShowsValuesAndLabels(t *testing.T) {
 	cell := []chubby.Label{{Name: "cell", Value: "orders"}}
 	registry := prometheus.NewPedanticRegistry()
@@ -113,7 +115,8 @@ func TestScrapeShowsValuesAndLabels(t *testing.T) {
 	}
 }
 
-// A metric that cannot be converted becomes an error of the scrape, and not a panic.
+// The collector reports a scrape error instead of panicking when it cannot convert a metric to
+// Prometheus's format.
 func TestUnknownKindIsAnError(t *testing.T) {
 	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(chubbyprom.NewCollector(fixedSource{{Name: "m", Help: "M.", Kind: "summary"}}, ""))

@@ -17,8 +17,8 @@ import (
 
 var rounds = flag.Int("rounds", 0, "how many more things happen to the StatefulSet, by chance")
 
-// A cell of real processes keeps its data without an operator through parallel and ordered starts,
-// a rolling update, address changes, a lost volume and the loss of all pods but one.
+// A cell of real processes keeps its data, without manual help, through typical StatefulSet events
+// such as a rolling update, new addresses and a lost volume.
 //
 // The long version is
 //

@@ -8,8 +8,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// Both manifests pass the pod's zone to chubby, which also accepts the empty value of a cluster
-// without zone labels.
+// Both Kubernetes manifests pass the pod's zone to chubby, and still work in a cluster without zone
+// labels.
 func TestManifestsPassZone(t *testing.T) {
 	for _, file := range []string{statefulSet, deployment} {
 		for _, zone := range []string{podZone, ""} {
@@ -28,8 +28,8 @@ func TestManifestsPassZone(t *testing.T) {
 	}
 }
 
-// Both manifests spread pods over zones and machines, by rules that neither block a pod nor switch
-// each other off when machines have no zone label.
+// Both Kubernetes manifests spread pods over zones and machines, and still schedule and spread them
+// if the machines have no zone label.
 func TestManifestsSpreadWithoutZoneLabels(t *testing.T) {
 	constraint := regexp.MustCompile(`maxSkew: 1, topologyKey: (\S+), whenUnsatisfiable: (\w+)`)
 	antiAffinity := regexp.MustCompile(`podAntiAffinity:.*\n\s*preferredDuring\w+:\n.*topologyKey: kubernetes.io/hostname`)

@@ -31,7 +31,8 @@ func waitFor(t *testing.T, what string, done func() bool) {
 	}
 }
 
-// The replica in the preferred zone leads, and every replica reconciles again each time a switchover returns to it.
+// The example operator elects the replica in the preferred zone, and after each switchover the new
+// leader reconciles objects.
 func TestOperatorSurvivesRepeatedSwitchovers(t *testing.T) {
 	ctrl.SetLogger(logr.Discard())
 	cluster := startAPIServer(t)

@@ -56,8 +56,8 @@ func oldLeader(source string, bounded bool) error {
 	})
 }
 
-// With NewPostgres, a leader frozen inside Do does not block its successor, and its transaction
-// never commits. With New, the successor waits for the frozen leader.
+// With sqlfence.NewPostgres, a new leader can write while the old leader is frozen in a
+// transaction, which never commits. With sqlfence.New, the new leader has to wait.
 func TestFrozenLeaderBlocksSuccessorOnlyIfUnbounded(t *testing.T) {
 	socket := postgres(t)
 	if socket == "" {

@@ -10,8 +10,8 @@ import (
 	"github.com/chubbygo/chubby/contrib/witness/witnesstest"
 )
 
-// The sqlwitness register passes the witnesstest suite on each real database. The test is in this
-// module because the drivers are.
+// The witness (tiebreaker) stored in SQL passes the conformance suite on each real database. The
+// test is in this module because the drivers are.
 func TestSQLWitnessPassesConformance(t *testing.T) {
 	for name, d := range databases(t) {
 		t.Run(name, func(t *testing.T) {

@@ -106,8 +106,8 @@ func forDoAndCheck(t *testing.T, test func(t *testing.T, server *fakePostgres, g
 	}
 }
 
-// Of many workers that share a Guard, one waits in the database. The others wait in the process until
-// their contexts end, and the Guard keeps nothing of them.
+// When many workers share a Guard, only one at a time waits for the row lock in the database, and
+// the rest queue inside the process.
 func TestOneWorkerWaitsInTheDatabase(t *testing.T) {
 	forDoAndCheck(t, func(t *testing.T, server *fakePostgres, g *Guard, fenced fencedCall) {
 		finish := make(chan struct{})
@@ -137,8 +137,8 @@ func TestOneWorkerWaitsInTheDatabase(t *testing.T) {
 	})
 }
 
-// A Guard works with a server that refuses client_connection_check_interval, and asks again only
-// after a pause.
+// If PostgreSQL rejects the setting client_connection_check_interval, a Guard works without it and
+// tries it again only after a pause.
 func TestRefusedClientCheckIsLeftOut(t *testing.T) {
 	forDoAndCheck(t, func(t *testing.T, server *fakePostgres, _ *Guard, fenced fencedCall) {
 		server.refusesCheck = true

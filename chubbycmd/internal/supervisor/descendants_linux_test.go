@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// The supervisor works out which processes belong to the program. Each step gives the contents of
-// /proc and the processes that a stop would signal.
+// The supervisor keeps track of a program's descendants across scans of /proc, even after their
+// parents have exited.
 func TestDescendantsAreTrackedAcrossProcScans(t *testing.T) {
 	const guard, own = 1, 1
 	// A process is its parent, its number and its session.
@@ -101,8 +101,8 @@ func TestDescendantsAreTrackedAcrossProcScans(t *testing.T) {
 	}
 }
 
-// However a job under su is stopped, the supervisor reports completion only after the job's
-// children in their separate session have exited.
+// When a job that runs under su is stopped, the supervisor waits for all of the job's children
+// before it reports the exit.
 func TestStopWaitsForAllProcessesUnderSu(t *testing.T) {
 	t.Parallel()
 	// The job tells the numbers of su and of itself. What it leaves works on for a while, whatever
@@ -185,8 +185,8 @@ func TestDaemonOutlivesProgram(t *testing.T) {
 	}
 }
 
-// A holder can start its program even if the holder's own binary was replaced or removed while it
-// waited.
+// The lock holder can still start its program if the chubby binary was replaced or removed during
+// the wait for the lock.
 func TestStartWorksAfterBinaryIsRemoved(t *testing.T) {
 	l, err := Start(Options{Guard: []string{"/no/such/file", "guard"}, Program: []string{"sh", "-c", "exit 6"}, Env: os.Environ()}, time.Hour)
 	if err != nil {
@@ -197,8 +197,8 @@ func TestStartWorksAfterBinaryIsRemoved(t *testing.T) {
 	}
 }
 
-// The guard's command line omits the program's arguments, so that `pkill -f` for the program does
-// not match the guard.
+// The watchdog process (the guard) keeps the supervised program's arguments off its own command
+// line, so that `pkill -f` for the program does not kill the watchdog.
 func TestGuardIsNotNamedLikeItsProgram(t *testing.T) {
 	t.Parallel()
 	_, lines := begin(t, second, `echo $PPID >&3; sleep 1000`)

@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// The listener reports a signal to its process group, and exits when its holder is gone.
+// The helper process that listens for signals prints each signal that its process group receives,
+// and exits when its parent closes the pipe.
 func TestGroupListenerReportsSignals(t *testing.T) {
 	cmd := guardCommand([]string{os.Args[0], "guard"}, argGroupListener)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -37,8 +38,8 @@ func TestGroupListenerReportsSignals(t *testing.T) {
 	}
 }
 
-// The guard leaves the holder's process group out of one forward if that group has just had the
-// signal. A report that is old, or that comes after its forward, does not swallow a later signal.
+// The supervisor skips forwarding a signal to a process group that has just received it directly,
+// but still forwards the next signal.
 func TestRelaySkipsGroupThatHasTheSignal(t *testing.T) {
 	const s, start = syscall.SIGHUP, time.Hour
 	for name, c := range map[string]struct {

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// The program gets a signal exactly once, whichever of the processes receive it and in whatever
-// order.
+// A supervised program gets a signal exactly once, even if the signal is also sent to the chubby
+// processes that supervise it.
 func TestRelayDeliversEachSignalOnce(t *testing.T) {
 	const ms = time.Millisecond
 	type event struct {

@@ -58,8 +58,8 @@ func takeAll(t *testing.T, db *sql.DB) (n int, release func()) {
 	}
 }
 
-// The register reserves one connection of a limited pool and replaces it if it breaks. The register
-// never reserves a pool's only connection.
+// The SQL witness client reserves a pool connection so that a busy application cannot starve it,
+// unless the pool has only one connection.
 func TestRegisterReservesOnePoolConnection(t *testing.T) {
 	for limit, left := range map[int]int{0: 10, 1: 1, 4: 3} {
 		synctest.Test(t, func(t *testing.T) {

@@ -59,8 +59,9 @@ const (
 	anyVersion = "takes any version for a missing value"
 )
 
-// The suite accepts a correct register. TestSuiteDetectsFaultyRegisters also runs this test in a child process with
-// faulty registers; most skip [Test], which would catch them before the race.
+// The conformance suite accepts a correct witness store. TestSuiteDetectsFaultyRegisters reruns
+// this test in a child process with faulty stores, most of which go straight to Race so that the
+// earlier checks in [Test] do not catch them first.
 func TestSuiteAcceptsCorrectRegister(t *testing.T) {
 	s := &store{fault: os.Getenv(faultKey)}
 	if s.fault != "" && s.fault != anyVersion {
@@ -70,7 +71,8 @@ func TestSuiteAcceptsCorrectRegister(t *testing.T) {
 	Test(t, func() Register { return s })
 }
 
-// The suite fails for a register that loses updates, returns stale values or ignores versions.
+// The conformance suite rejects a witness store that loses updates, returns stale values or ignores
+// versions.
 func TestSuiteDetectsFaultyRegisters(t *testing.T) {
 	for fault, want := range map[string]string{"compares first": "it was lost", "answers from a replica": "an old value", anyVersion: "there is none"} {
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestSuiteAcceptsCorrectRegister$")
