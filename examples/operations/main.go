@@ -7,8 +7,8 @@
 // write that was acknowledged is on every node, and whoever held the lock before is refused: by the cell, and by the
 // resource that the lock guards.
 //
-// Each step is a function of this file, and docs/operations.md tells about it at length. Nothing is left behind: the
-// processes are ended and the directory is removed.
+// Each step is a function of this file, and docs/members.md, docs/operations.md and docs/backups.md explain the steps.
+// Nothing is left behind: the processes are ended and the directory is removed.
 package main
 
 import (

@@ -320,7 +320,7 @@ func (r *run) cutLine(f Fault) bool {
 	}
 	time.Sleep(2 * r.plan.Lease)
 	// Finding a relay takes ten heartbeats, and a third of the lease may have passed since the last
-	// KeepAlive; see docs/guarantees.md.
+	// KeepAlive; see docs/tuning.md.
 	if r.plan.Clocks != Wild && r.plan.Lease > max(r.plan.settle(), 15*r.plan.Heartbeat) && l.Context().Err() != nil {
 		r.fail("n%d and the cell leader n%d do not reach each other, and both reach others: a lock is lost: %v",
 			far, lead, context.Cause(l.Context()))
@@ -340,7 +340,7 @@ func (r *run) dropLargePackets(f Fault) bool {
 	name := fmt.Sprint("n", lead)
 	r.outside.narrowHost.Store(&name)
 	defer r.outside.narrowHost.Store(nil)
-	// After this time such a leader gives up; see docs/guarantees.md.
+	// After this time such a leader gives up; see docs/operations.md.
 	timeout := max(10*time.Second, 25*r.plan.Heartbeat)
 	ctx, cancel := context.WithTimeout(context.Background(), timeout+2*r.plan.settle())
 	defer cancel()
