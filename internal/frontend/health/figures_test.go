@@ -8,8 +8,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// When one member's disk is so full that it refuses writes, the health report tells the operator to
-// fix that disk before any other.
+// When several members are low on disk space, the health report tells the operator to start with
+// the member that already refuses writes.
 func TestNextNamesTheFullDisk(t *testing.T) {
 	f := healthy(3)
 	f.status(0).DiskFree, f.status(0).SlowestWrite = 200<<20, 2*time.Second

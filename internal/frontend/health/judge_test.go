@@ -86,8 +86,8 @@ func TestDownMemberWithOtherAddressCountsOnce(t *testing.T) {
 	}
 }
 
-// The report shows only the Raft leader of the newest term, even if a partitioned member still
-// claims to lead.
+// When two members both claim to be the Raft leader, the health report marks only the member with
+// the newer Raft term as the leader.
 func TestReportIgnoresDeposedLeader(t *testing.T) {
 	f := healthy(3)
 	cut := f.status(2)

@@ -8,8 +8,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// The report blames slow responses on the network, a disk or a lack of CPU, and suggests the
-// matching fix.
+// When members respond slowly, the health report names the cause (the network, a slow disk or a
+// lack of CPU) and suggests a fix for that cause.
 func TestSlowResponsesAreBlamedOnTheirCause(t *testing.T) {
 	remote := chubby.Slowness{Answer: 600 * time.Millisecond, Cause: chubby.SlowRemote}
 	starved := chubby.Slowness{Answer: 2 * time.Second, Cause: chubby.SlowProcess, NearLimit: true}

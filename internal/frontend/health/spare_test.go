@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// When the health check cannot reach a voter that the Raft leader still reaches, the report trusts
-// the leader's count of how many members may fail.
+// When the health check cannot connect to one voter, its report still takes the number of failures
+// that the cell can tolerate from the Raft leader.
 func TestUnprobedVoterCountsByTheLeader(t *testing.T) {
 	for tolerated, want := range []string{"none may fail", "one may fail"} {
 		f := healthy(3)

@@ -345,8 +345,8 @@ func TestJoinRefusesTwoCells(t *testing.T) {
 	})
 }
 
-// A founding node that restarts with an empty disk asks to join the existing cell, and reports the
-// Raft leader's reason for making it wait.
+// When one of a cell's original nodes restarts with an empty disk, it asks to join the cell again.
+// If the Raft leader makes the node wait, the node reports the leader's reason.
 func TestNodeWithNewDiskAsksForAdmission(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)
@@ -386,8 +386,8 @@ func inCell(t *testing.T, w *testNetwork, suffrage raft.ServerSuffrage, wish boo
 	return n, lead
 }
 
-// A node sends membership requests to the Raft leader only when it has a reason, such as being a
-// nonvoter that wants to become a voter.
+// A voter in a stable cell sends the Raft leader no membership requests, whereas a nonvoter asks to
+// be promoted.
 func TestMemberAsksLeaderOnlyWhenNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, lead := inCell(t, new(testNetwork), raft.Voter, true)
@@ -439,8 +439,8 @@ func TestNodeLeavesOnlyWhenLeaderSaysRemoved(t *testing.T) {
 	})
 }
 
-// A node accepts Raft traffic only from members of its cell. Other nodes may only ask about
-// bootstrapping, or request votes while there is no Raft leader.
+// A member refuses Raft traffic from nodes outside its cell. The exception is vote requests, which
+// it accepts while the cell has no Raft leader.
 func TestAuthorizeLimitsNonMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, _ := inCell(t, new(testNetwork), raft.Voter, false)
@@ -475,8 +475,8 @@ func TestAuthorizeLimitsNonMembers(t *testing.T) {
 	})
 }
 
-// A node lists all known addresses of a peer with the address from Peers first, and contacts the
-// Raft leader before other members.
+// When a node knows several addresses for another member, it tries the address from the Peers
+// option first. When any member will do, it tries the Raft leader first.
 func TestPeerAddressesAreOrderedBySource(t *testing.T) {
 	n := new(testNetwork).open(t, Config{ID: "n", Peers: map[string]string{"n": "n:1", "a": "a:1"}, Join: []string{"j:1", "a:1"}})
 	n.setNamedMembers([]raft.Server{{ID: "a.x", Address: "a:3"}})

@@ -69,8 +69,8 @@ func TestResolverBoundsWaitsAndKeepsAddresses(t *testing.T) {
 	})
 }
 
-// A bootstrapping node limits its polling rate, even if another node reports a new state every
-// millisecond.
+// A node that is looking for peers to form a cell does only a limited number of DNS lookups per
+// second, even if a peer announces a change every millisecond.
 func TestRoundsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)
@@ -90,7 +90,7 @@ func TestRoundsAreBounded(t *testing.T) {
 	})
 }
 
-// Nodes without Expect bootstrap without resolving DNS names or discovering their own address.
+// Nodes that are given a fixed list of members (Peers) form a cell without any DNS lookup.
 func TestNodesWithoutExpectDoNoDNSLookups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)

@@ -8,8 +8,8 @@ import (
 	"github.com/chubbygo/chubby/internal/node/leadership"
 )
 
-// A new diskless node skips its probation period, which guards against crash loops, only if its
-// process was already running when the cell was bootstrapped.
+// A node without a disk normally starts on probation, in case it is in a crash loop. The node skips
+// probation only if its process started before the cell was created.
 func TestOnlyProcessOlderThanCellSkipsTrial(t *testing.T) {
 	for cellAge, wantTrial := range map[uint64]bool{0: false, 500: false, 600: true, 2000: true} { // in milliseconds
 		synctest.Test(t, func(t *testing.T) {

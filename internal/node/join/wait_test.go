@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// When eight nodes start together, the seven with the smallest IDs are responsible for
-// bootstrapping the cell, and the eighth waits for them.
+// When eight nodes start together, the node with the highest ID waits for the other seven to create
+// the cell, because a cell has at most seven voters.
 func TestOnlyNodesBeyondSevenAwaitFounders(t *testing.T) {
 	round := map[string]Heard{"z:1": silence}
 	addrs := []string{"z:1"}
@@ -24,8 +24,8 @@ func TestOnlyNodesBeyondSevenAwaitFounders(t *testing.T) {
 	}
 }
 
-// A node that waits for other nodes to bootstrap the cell stops waiting as soon as one of them has
-// a Raft leader, disappears or is replaced. Otherwise it stops after a few seconds.
+// While other nodes are creating the cell, a waiting node stops waiting as soon as one of them
+// reports a Raft leader, disappears or is replaced. If nothing changes, the wait times out.
 func TestAwaitFoundersReturns(t *testing.T) {
 	const soon = founderProbeInterval
 	for _, c := range []struct {

@@ -145,8 +145,8 @@ func TestMemberCachingNeedsReadLease(t *testing.T) {
 	})
 }
 
-// When the Raft leader lets a member cache a key, it responds with a log index that covers every
-// earlier write, so that the member does not cache a stale value.
+// When a member asks to cache a key, the Raft leader returns a log index no older than the last
+// write. The member must catch up to that index, so it cannot cache a stale value.
 func TestFillIndexCoversRegistration(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		for range 10 {

@@ -127,8 +127,8 @@ func TestMembershipChangesRunOneAtATime(t *testing.T) {
 	})
 }
 
-// When the Raft leader is waiting for a dead voter to confirm its leadership, a newly promoted
-// voter can confirm it instead.
+// When the Raft leader's check for a quorum is stuck on a dead voter, promoting a healthy nonvoter
+// lets the check succeed.
 func TestQuorumCheckCountsNewlyPromotedVoter(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		var others []*testNode

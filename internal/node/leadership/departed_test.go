@@ -12,8 +12,8 @@ func followersOf(b *bench, lead *testNode) []*testNode {
 	return slices.DeleteFunc(slices.Clone(b.nodes), func(n *testNode) bool { return n == lead })
 }
 
-// After a voter is removed, the Raft leader forgets it, and never reuses the number that identified
-// that voter's read cache.
+// When a voter is removed from the cell, the Raft leader drops its in-memory records of that voter,
+// and does not give that voter's cache ID to another member.
 func TestRemovedMemberLeavesNoRecords(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		term, followers := lead.term.Load(), followersOf(b, lead)

@@ -19,8 +19,9 @@ func (s *testNode) confirmIn(t *testing.T, d time.Duration) {
 	time.Sleep(leaseTick)
 }
 
-// During repeated brief losses of quorum, the Raft leader stops the countdown of short session
-// leases, but lets long leases keep running.
+// When the Raft leader repeatedly loses its quorum for half a second, it does not count that time
+// against a short session lease, which the outages would use up. It does count that time against a
+// long lease.
 func TestRepeatedOutagesCountOnlyForLongLeases(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, _ *bench, n *testNode) {
 		const outage, outages = 500 * time.Millisecond, 6

@@ -7,8 +7,8 @@ import (
 	"github.com/chubbygo/chubby/internal/node/votes"
 )
 
-// The Raft leader measures how long a member has been up or down by counting health checks, so that
-// a pause of the leader itself makes no member look dead.
+// The Raft leader measures how long a member has been up or down in health checks performed, not in
+// clock time. Otherwise a pause of the leader could make members look dead.
 func TestLivenessCountsChecksNotClockTime(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		term := New(lead.Node, lead.Raft.CurrentTerm()) // It makes no checks by itself.

@@ -10,7 +10,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/allocs"
 )
 
-// A voter confirms leadership for its current term and for no other term.
+// When a Raft leader asks a voter whether it is still the leader, the voter says yes only if both
+// are in the same Raft term.
 func TestVoterConfirmsOnlyCurrentTerm(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		term := n.Raft.CurrentTerm()
@@ -26,8 +27,8 @@ func TestVoterConfirmsOnlyCurrentTerm(t *testing.T) {
 	})
 }
 
-// Term.Stands reports that the node still leads only while the term is Raft's current term and has
-// not been ended.
+// A node considers itself the leader (Term.Stands) only while its leadership has not ended and its
+// term number matches Raft's current term.
 func TestTermStandsOnlyWhileCurrent(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		for number, want := range map[uint64]bool{n.Raft.CurrentTerm(): true, n.Raft.CurrentTerm() + 1: false} {

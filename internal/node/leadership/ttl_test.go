@@ -117,8 +117,8 @@ func TestKeysNeverExpireBeforeTheirTTL(t *testing.T) {
 	t.Logf("%d files ended, the last one %v late", ended, late)
 }
 
-// The Raft leader writes no entries for TTLs if no key has one, and about one entry a minute for a
-// long TTL. Thousands of keys with the same TTL expire promptly.
+// The Raft leader needs few log entries to track key TTLs: none if no key has a TTL, and about one
+// a minute for a key with a long TTL. It still expires 3,000 short-lived keys on time.
 func TestTTLExpiryWritesFewLogEntries(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		must := func(c *command.Command) {

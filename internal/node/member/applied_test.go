@@ -8,8 +8,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// A member publishes the new state before the watch events, so that a watcher can read what an
-// event reports.
+// A member makes a write visible to reads before it notifies watchers, so that a notified watcher
+// never reads the old value.
 func TestStateIsReadableBeforeItsEvents(t *testing.T) {
 	n := found(t, Config{}, "n0")[0]
 	c := newCaller(t, n)

@@ -10,8 +10,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// A session expires on time even if one of its writes is blocked by a full log, so that its locks
-// pass on during a snapshot.
+// The Raft leader expires a dead client's session on time, even while that client's last write is
+// stuck because the Raft log has reached its size limit.
 func TestSessionExpiresWhileLogIsFull(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		for _, when := range []string{"before the write may go on", "after it"} {

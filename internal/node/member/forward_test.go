@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// When a follower forwards a batch of writes and one must wait for a client's cache to expire, the
-// Raft leader refuses that write so that the others are not delayed.
+// When one write in a follower's batch must wait for a client's cached copy of the key to expire,
+// the Raft leader refuses that write and applies the rest without delay.
 func TestBlockedCommandDoesNotDelayItsBatch(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		w := newCaller(t, n)

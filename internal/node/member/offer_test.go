@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// A node that loses and regains Raft leadership does not complete an old pending write while a
-// client may still cache the key's previous value.
+// A write that is delayed while Raft leadership moves to another node and back must not succeed
+// until clients' cached copies of the old value have expired.
 func TestWriteTakenUnderEarlierLeadership(t *testing.T) {
 	inThree(t, func(t *testing.T, nodes []*Node, a *Node) {
 		newCaller(t, a).set(t, "/f", []byte("old"))

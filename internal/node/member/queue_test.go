@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// A member refuses writes above PendingBytes with ErrOverloaded, but still accepts a session close
-// and completes the queued writes.
+// When a member's queue of pending writes reaches its size limit (PendingBytes), the member refuses
+// more writes with ErrOverloaded, but still lets a client close its session.
 func TestFullQueueRefusesWritesButNotCloses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := found(t, Config{Settings: leadership.Settings{Limits: rule.Limits{PendingBytes: command.Max}}}, "n0")[0]
@@ -57,8 +57,8 @@ func TestFullQueueRefusesWritesButNotCloses(t *testing.T) {
 	})
 }
 
-// A command stops counting against the queue limit when its result is delivered, so that the
-// caller's next command finds room.
+// A member frees a write's space in its queue of pending writes as soon as it returns the result,
+// so that the caller's next write is not refused for lack of room.
 func TestAnsweredCommandFreesQueueSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := found(t, Config{}, "n0")[0]

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The Raft log refuses to store a batch if it contains a command that the leader accepted in an
-// earlier term.
+// A re-elected Raft leader refuses to append a command to its log if it accepted that command
+// during an earlier term as leader.
 func TestLogRefusesEntryAdmittedInEarlierTerm(t *testing.T) {
 	l := raftLog{raft.NewInmemStore(), func() (uint64, uint64) { return 0, 0 }, func() uint64 { return 0 }, new(atomic.Bool), func() uint64 { return 0 }, nil}
 	entry := func(index, term, admitted uint64) *raft.Log {

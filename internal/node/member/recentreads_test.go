@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A member recognizes a repeated read of the same key and revision within a short window, and
-// remembers a bounded number of reads.
+// A member detects when a key is read twice in quick succession without having changed, and keeps
+// only a limited number of past reads in memory for that purpose.
 func TestRecentReadsDetectsRepeatsWithinBounds(t *testing.T) {
 	f := newRecentReads()
 	for _, tt := range []struct {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// The monitor counts an election's leader changes for ten minutes, and tracks a bounded number of
-// elections.
+// To detect unstable elections, a node counts each election's leader changes over the last ten
+// minutes. It limits how many elections it tracks.
 func TestElectionFlapCountsExpireAndAreBounded(t *testing.T) {
 	var c leaderCounts
 	start := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)

@@ -11,8 +11,8 @@ import (
 	"unsafe"
 )
 
-// A flood of lock events with long names keeps the history within its memory bound, and does not
-// evict the cell's events of the last hour.
+// When lock events flood a node's history of the last hour, the history stays within its memory
+// limit and still keeps cluster events, such as a change of Raft leader.
 func TestHistoryStaysWithinMemoryBound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(Config{Logger: slog.New(slog.DiscardHandler)})
@@ -55,7 +55,8 @@ func TestHistoryStaysWithinMemoryBound(t *testing.T) {
 	})
 }
 
-// The history records a lasting condition as one event with its full duration, even beyond an hour.
+// When a member is unreachable for two hours, a node's event history shows one event with the full
+// duration, although the history normally covers only the last hour.
 func TestLastingConditionIsOneHistoryEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(Config{Logger: slog.New(slog.DiscardHandler)})

@@ -56,8 +56,8 @@ func (h slowHandler) WithGroup(name string) slog.Handler {
 	return h
 }
 
-// Logging does not block while the handler hangs. Afterwards the handler gets the first 1,000 lines
-// in order and the number of dropped lines.
+// A node's log calls do not block when the application's slog handler hangs. Once the handler
+// recovers, it receives the first 1,000 lines in order and a count of the dropped lines.
 func TestLoggingDoesNotBlockOnHangingHandler(t *testing.T) {
 	h := newSlowHandler()
 	q, log := newQueue(slog.New(h))
@@ -91,7 +91,8 @@ func TestLoggingDoesNotBlockOnHangingHandler(t *testing.T) {
 	}
 }
 
-// The log queue follows a raised or lowered log level of the handler within a second.
+// When the application changes the level of its slog handler, the node's logging uses the new level
+// within a second.
 func TestLogQueueFollowsLevelChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newSlowHandler()

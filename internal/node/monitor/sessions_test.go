@@ -32,8 +32,8 @@ func (b *batches) apply(commands ...command.Command) member.Batch {
 	return member.Batch{Before: before, After: after, Events: events, Current: true, Leads: true}
 }
 
-// When many sessions expire at once, the Raft leader logs a few with their locks and counts the
-// rest, and followers log nothing.
+// When many sessions expire at once, the Raft leader logs five of them individually and sums up the
+// rest in one line. Followers do not log the expiries.
 func TestMassExpiryLogsFewLines(t *testing.T) {
 	b := batches{t: t, machine: state.NewMachine(state.New("test", 1))}
 	for id := uint64(1); id <= 9; id++ {

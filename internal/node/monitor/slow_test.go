@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// When responses stay slow, the monitor identifies the cause as the local process, the disk or the
-// remote side. It ignores a single pause.
+// When a node keeps seeing slow responses, it works out whether the cause is its own lack of CPU,
+// its disk, or something remote. It does not report a single pause as slowness.
 func TestSlownessIsAttributedToItsCause(t *testing.T) {
 	const ms = time.Millisecond
 	lasting := func(checks int, answer, scheduler, write time.Duration) []slowSample {

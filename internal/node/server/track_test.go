@@ -21,8 +21,8 @@ func (withoutLocks) LocksFor(context.Context, string, *wire.LocksCall) (*wire.Lo
 	return nil, errors.ErrUnsupported
 }
 
-// When a client subscribes to the events of a session that turns out to belong to another user, the
-// member cancels the subscription.
+// A member never keeps a client subscribed to the events of another user's session, even if the
+// client subscribed before that session was created.
 func TestClientsTrackOnlyTheirOwnSessions(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	m := withoutLocks{member.New(member.Config{Life: life.New(log, func() {}), Logger: log})}

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// A node that lost its disk may replace its old membership only if the old member is unreachable, a
-// quorum remains, and an operator or the AutoReplace option allows it.
+// A node that returns with an empty disk may take over its former place in the cell only if its
+// former self is unreachable and the other voters have a quorum. An operator or the AutoReplace
+// option must also allow it.
 func TestEmptyNodeReplacesOnlyDeadMember(t *testing.T) {
 	const after = 5 * time.Minute
 	well, dead, away := Liveness{true, time.Hour}, Liveness{false, after}, Liveness{false, after - time.Minute}

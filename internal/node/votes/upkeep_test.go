@@ -41,8 +41,8 @@ func tableOf(letters string, rules Rules) Table {
 	return t
 }
 
-// The Raft leader chooses the expected promotion, demotion or removal for each mix of healthy, new
-// and dead members.
+// Given the health of each member, the Raft leader decides which member to promote, demote or
+// remove next, for example by demoting an unreachable voter when a replacement is waiting.
 func TestUpkeepChoosesNextMembershipChange(t *testing.T) {
 	const disks, nothing = 0, "a look at the members"
 	for _, c := range []struct {
@@ -84,8 +84,8 @@ func TestUpkeepChoosesNextMembershipChange(t *testing.T) {
 	}
 }
 
-// In every cell of up to ten members with a quorum, automatic membership changes terminate, never
-// reduce fault tolerance, and leave no replaceable dead voter.
+// In cells of up to ten members, the Raft leader replaces dead voters in a limited number of steps,
+// and no step reduces the number of failures that the cell can tolerate.
 func TestUpkeepOfLargeCells(t *testing.T) {
 	try := func(letters string, rules Rules) {
 		cell := tableOf(letters, rules)

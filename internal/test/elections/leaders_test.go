@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby/chubbyhttp"
 )
 
-// The status page shows the application's leader and its standbys, and marks that replica with a
-// star instead of the Raft leader. HideNames and ACLs hide the election.
+// The status page marks the winner of the application's election with a star, not the Raft leader.
+// The page omits the election when key names are hidden by HideNames or access control.
 func TestStatusPageHighlightsApplicationLeader(t *testing.T) {
 	run(t, "", 3, withDir, func(s *stage) {
 		raftLeader := s.cell.Index(s.cell.Leader())

@@ -99,8 +99,8 @@ func TestStuckRemoteLeaderIsReported(t *testing.T) {
 	})
 }
 
-// When an evicted leader's function keeps running, the status page still warns about it, but stops
-// suggesting chubby evict, which would now remove the new leader.
+// When an operator evicts a leader but its function keeps running, the status page warns about that
+// former leader. The page does not suggest chubby evict, which would remove the new leader.
 func TestEvictedLeaderThatKeepsRunningIsReported(t *testing.T) {
 	run(t, "", 2, withDir, func(s *stage) {
 		s.startStuck(s.cell.Node(0).Client, nil)
@@ -148,8 +148,8 @@ func TestLivezRefusesInvalidStuckLimit(t *testing.T) {
 	})
 }
 
-// A member that hides key names labels an election's metrics with the same hash of the path
-// (path_hash) as a remote client does.
+// When a member is set to hide key names, its metrics identify an election by a hash of the path. A
+// remote client's metrics use the same hash, so that the two can be matched.
 func TestElectionMetricsSharePathHash(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		node, client := s.cell.Node(0), s.cell.Dial()

@@ -78,8 +78,8 @@ func TestStatusPageReportsFlappingElection(t *testing.T) {
 	})
 }
 
-// The status page reports an election that has candidates but no leader because a reader holds its
-// lock.
+// When a shared lock (RLock) on an election's path blocks all candidates, the status page reports
+// that the election has no leader and explains why.
 func TestStatusPageReportsElectionWithoutLeader(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		node := s.cell.Node(0)

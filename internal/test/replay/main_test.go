@@ -44,7 +44,8 @@ func TestSameSeedProducesSameTrace(t *testing.T) {
 	}
 }
 
-// Some seeds expose a race in a test, and running such a seed alone reproduces the same failure.
+// When the replay tool finds a random seed that makes a racy test fail, running the tool again with
+// that seed reproduces the failure.
 func TestFailingSeedReproducesFailure(t *testing.T) {
 	out, _ := runChecks(t, nil, "-count=100", "-run=TestLostUpdate")
 	found := regexp.MustCompile(`replay: -seed (\d+),.*`).FindAllStringSubmatch(out, -1)
@@ -58,7 +59,8 @@ func TestFailingSeedReproducesFailure(t *testing.T) {
 	}
 }
 
-// Replay rejects a Go toolchain that it cannot patch, with an error that gives the reason.
+// The replay tool patches the Go runtime to make tests deterministic. If it cannot patch the
+// installed Go toolchain, it returns an error that says why.
 func TestUnsupportedGoIsNamed(t *testing.T) {
 	known, empty := knownVersions[0]+".3", t.TempDir()
 	for want, tools := range map[string]toolchain{
