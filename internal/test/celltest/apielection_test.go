@@ -34,8 +34,8 @@ func (e *electionLines) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// A node updates its log and the chubby_leaderships gauge each time it wins, loses or regains an
-// election. An ordinary lock appears in neither.
+// A node logs a line and updates the chubby_leaderships gauge each time it starts or stops leading
+// an election. Taking an ordinary lock does neither.
 func TestLeadershipIsLoggedAndCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()

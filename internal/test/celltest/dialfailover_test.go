@@ -253,8 +253,8 @@ func TestClientRedialsWhenItsOnlyMemberFreezes(t *testing.T) {
 	})
 }
 
-// A remote client's pending Lock, Watch and ObserveLeader calls keep running and miss nothing when
-// the client fails over to an overloaded member.
+// When a remote client fails over to an overloaded member, its pending Lock, Watch and
+// ObserveLeader calls keep waiting, and get their results once the overload is over.
 func TestLockAndWatchSurviveOverloadedMember(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
@@ -327,8 +327,8 @@ func TestLockAndWatchSurviveOverloadedMember(t *testing.T) {
 	})
 }
 
-// A remote client loses no write when it reconnects in the middle of a write and an overloaded
-// member refuses the connection.
+// A remote client that switches members during a write, and is refused by an overloaded member,
+// still gets its next write stored.
 func TestRefusedReconnectLosesNoWrite(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {

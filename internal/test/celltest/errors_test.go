@@ -15,8 +15,8 @@ import (
 	"github.com/chubbygo/chubby/recipes"
 )
 
-// When a context is canceled with a cause, the call's error wraps that cause. If the cause contains
-// another call's chubby error, such as ErrExists, errors.Is does not match that error.
+// A call that fails because its context ended includes the context's cause in its error. If that
+// cause is another call's error, such as ErrExists, the failed call must not match ErrExists too.
 func TestErrorsWrapContextCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1)
@@ -161,8 +161,8 @@ func TestWithLockReportsLostLock(t *testing.T) {
 	})
 }
 
-// WithLock returns nil if the work finished under the lock, even if a canceled context or an
-// unreachable cell delays the release. An error would make the caller repeat the work.
+// WithLock returns nil once its callback has succeeded, even if the lock cannot be released right
+// away. An error would make the caller repeat finished work.
 func TestWithLockReportsFinishedWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1)

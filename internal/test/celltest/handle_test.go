@@ -600,8 +600,8 @@ func TestHandleSurvivesRaftLeaderCrash(t *testing.T) {
 	})
 }
 
-// Handle.Close returns ErrUncertain during a partition, and the handle's ephemeral key is deleted
-// after the partition heals.
+// If the cell is unreachable, closing the handle of an ephemeral key returns ErrUncertain, and the
+// key is still deleted once the network heals.
 func TestUncertainHandleCloseCompletesLater(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

@@ -19,8 +19,8 @@ func pastText(past []chubby.PastEvent) string {
 	return b.String()
 }
 
-// After a lock holder crashes, Overview lists its expired session and the new election winner, and
-// Status lists unreachable members, Raft leader changes and recent writes.
+// After a lock holder crashes, Overview shows the holder's expired session and who took over its
+// election, and the Raft leader's Status shows the crashed member as unreachable.
 func TestHistoryReportsHolderCrashAndFailover(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -121,8 +121,8 @@ func sameLines(a, b string) bool {
 	return len(a) == len(b)
 }
 
-// The event history in Overview hides the path of an election that is or was protected by an access
-// list.
+// Overview's list of recent events omits the path of an election that an access list protects, even
+// after the path has been deleted.
 func TestHistoryHidesPathsProtectedByACL(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("/0123456789", 20) + "/board"

@@ -50,9 +50,8 @@ func (r *reading) write(n *chubby.Node, value int64) {
 	r.acked.Store(value)
 }
 
-// A partitioned Raft leader and its follower stop serving cached reads before a new Raft leader
-// acknowledges a write. The other members have a short election timeout, and the clocks drift as
-// much as is allowed.
+// When the Raft leader and one follower are cut off from the other members, both stop serving reads
+// from their caches before a new leader acknowledges a write, even with maximum clock drift.
 func TestPartitionedMembersServeNoStaleCachedReads(t *testing.T) {
 	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)

@@ -30,8 +30,8 @@ func (n dialCounter) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return n.Named.Dial(ctx, addr)
 }
 
-// More replicas than can vote start within one second, and all become ready in one cell. With -v
-// the test prints how many connections that took.
+// When many replicas start within one second, they all join the same cell and become ready. With
+// -v, the test prints how many connections they opened.
 func TestManyReplicasStartTogether(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

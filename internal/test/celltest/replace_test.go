@@ -86,8 +86,9 @@ func TestCellIsNotHealthyUntilReplacementVotes(t *testing.T) {
 	})
 }
 
-// A remote client's ReplaceMember reports progress at once, names the missing step if it times out,
-// and survives a change of Raft leader.
+// When a remote client calls ReplaceMember before the replacement node has started, the timeout
+// error says to start that node. A second call waits for the node, even across a Raft leader
+// change.
 func TestRemoteClientReplacesMember(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -156,8 +156,8 @@ func leaderFirst(list []replicaProcess) []replicaProcess {
 	return list
 }
 
-// A cell of three keeps its quorum when three new replicas crash 5 s after starting, because the
-// cell gives only one of them a vote that early.
+// A cell of three keeps its quorum when three more replicas join and crash 5 s later, because the
+// cell gives a vote to only one of the newcomers in that time.
 func TestCrashingNewReplicasCannotBreakQuorum(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -226,8 +226,8 @@ func TestWaitReadyShortensTheTrial(t *testing.T) {
 	})
 }
 
-// An unreachable voter loses its vote to a new replica within 4 s, so the cell keeps its data while
-// all three original replicas are lost in turn.
+// When a voter dies, a newly joined replica takes over its vote within 4 s, so the cell keeps its
+// data while all three original replicas die one after another.
 func TestUnreachableVoterLosesVoteToNewReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -276,8 +276,8 @@ func TestDemotedVoterVotesAgain(t *testing.T) {
 	})
 }
 
-// When all voters and one nonvoter close at once, the remaining nonvoters get the votes and keep
-// the data.
+// When eight of ten replicas, including all voters, shut down at once, the two remaining replicas
+// become voters and keep the data.
 func TestClosingAllVotersPassesVotesToNonvoters(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

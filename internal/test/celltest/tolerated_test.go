@@ -25,8 +25,8 @@ func splitByRole(t *testing.T, all []replicaProcess) (leader replicaProcess, oth
 	return leader, others
 }
 
-// Status.Tolerated drops soon after a voter crashes, even if a new process responds at its address.
-// A connection reset alone does not lower it.
+// The number of failures that the Raft leader says it can tolerate (Status.Tolerated) drops soon
+// after a voter crashes, even if the voter restarts empty. A connection reset does not lower it.
 func TestToleratedDropsOnCrashButNotOnReset(t *testing.T) {
 	const lag = 101 * time.Millisecond // just over half of the default HeartbeatTimeout
 	for _, event := range []string{"crash", "crash and restart", "reset"} {

@@ -31,8 +31,8 @@ func awaitTrue(t *testing.T, most time.Duration, what string, ok func() bool) {
 	}
 }
 
-// When a partitioned availability zone comes back, its replicas regain their votes from the
-// replicas that stood in for them, even if a stand-in is the Raft leader.
+// When two partitioned voters reconnect, they get their votes back from the replicas that replaced
+// them, even if one of those replicas has become the Raft leader.
 func TestZoneGetsItsVotesBack(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -56,8 +56,8 @@ func TestZoneGetsItsVotesBack(t *testing.T) {
 	}, expectThree)
 }
 
-// A four-member cell elects a new Raft leader if the old leader crashes while demoting or removing
-// a member, when only that member has received the change.
+// A four-member cell elects a new Raft leader when the old leader crashes halfway through demoting
+// or removing a member, so that only the affected member knows of the change.
 func TestElectionSucceedsAfterPartialDemotion(t *testing.T) {
 	t.Parallel()
 	check := func(t *testing.T, cell *chubbytest.Cell, leader int) {

@@ -17,8 +17,8 @@ func hasVoters(want int) func(chubby.Status) bool {
 	}
 }
 
-// A pair with a witness survives the crash of any node just after a third node gets its vote, even
-// if the third node has a longer log than the old follower.
+// When a cell of two nodes and a witness has just gained a third voting node, the cell survives the
+// crash of any one of the three nodes.
 func TestPairGrowingToThreeSurvivesAnyCrash(t *testing.T) {
 	t.Parallel()
 	for _, lost := range []string{"leader", "follower", "new node", "leader, ahead of the follower"} {
@@ -82,8 +82,8 @@ func TestPairKeepsWitnessWhenSpareReplacesNode(t *testing.T) {
 	}
 }
 
-// A witness loses its vote once no node has it in its options, so the cell survives a crash after
-// growing to three nodes.
+// When both nodes restart without the Witness option, the cell stops counting the witness's vote,
+// and survives a crash once a third node has joined.
 func TestWitnessLosesVoteWhenNoNodeConfiguresIt(t *testing.T) {
 	t.Parallel()
 	dropped := false
@@ -119,8 +119,8 @@ func TestWitnessLosesVoteBeforeThirdNodeIsReady(t *testing.T) {
 	})
 }
 
-// A third node that joins a two-node cell whose follower is behind reports ready only once the cell
-// can survive the Raft leader's crash.
+// When a third node joins two nodes and a witness after repeated partitions, the new node reports
+// ready only once the cell can survive a crash of the Raft leader.
 func TestThirdNodeIsUnreadyWhileLeaderRunsAlone(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
@@ -137,8 +137,8 @@ func TestThirdNodeIsUnreadyWhileLeaderRunsAlone(t *testing.T) {
 	})
 }
 
-// A third node that joins a two-node cell while the witness is outdated and rejects writes reports
-// ready only once the cell can survive the Raft leader's crash.
+// When a third node joins two nodes whose witness cannot be updated, the new node reports ready
+// only once the cell can survive a crash of the Raft leader.
 func TestThirdNodeIsUnreadyWhileWitnessIsOutdated(t *testing.T) {
 	for at := time.Duration(0); at < 200*time.Millisecond; at += 70 * time.Millisecond {
 		inPair(t, func(t *testing.T, p testPair) {
@@ -178,8 +178,8 @@ func TestNewDisklessCellTakesOverWitness(t *testing.T) {
 	})
 }
 
-// A cell of two replicas and a witness can tolerate a failure again within seconds of replacing a
-// replica, even if the replaced replica's connection kept breaking.
+// In a cell of two diskless replicas and a witness, a restarted replica makes the cell fault
+// tolerant again within seconds, even if its previous process kept losing its connection.
 func TestReplacementDoesNotInheritFlappingBackoff(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {

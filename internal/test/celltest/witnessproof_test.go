@@ -98,8 +98,8 @@ func TestNonAtomicWitnessStoreIsRefusedUntilRestart(t *testing.T) {
 	})
 }
 
-// A cell accepts a rate-limited store as its witness only if the store really rejects writes that
-// carry an outdated version.
+// A cell refuses to use a store as its witness if the store does not check versions on writes, even
+// when rate limiting makes some writes fail. A rate-limited store that checks is accepted.
 func TestThrottledWitnessStoreMustCompareVersions(t *testing.T) {
 	t.Parallel()
 	for _, compares := range []bool{false, true} {
@@ -127,7 +127,8 @@ func TestThrottledWitnessStoreMustCompareVersions(t *testing.T) {
 	}
 }
 
-// A correct witness store gets its vote even if conflicting writes take 2 s to fail.
+// A cell accepts a correct store as its witness even if the store takes 2 s to reject the loser of
+// two concurrent writes.
 func TestWitnessStoreWithSlowConflictsGetsVote(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

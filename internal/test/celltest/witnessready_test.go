@@ -106,8 +106,8 @@ func awaitTolerance(t *testing.T, leader *chubby.Node, timeout time.Duration) {
 	awaitStatus(t, leader, timeout, "one node may fail", func(s chubby.Status) bool { return s.Tolerated == 1 })
 }
 
-// A pair with a witness survives the Raft leader's crash at the moment WaitReady, Status.Ready or
-// Status.Tolerated says that it can: in a new cell, after a restart and after partitions.
+// As soon as a cell of two nodes and a witness reports that it is ready or can tolerate a failure,
+// it really survives a crash of the Raft leader.
 func TestReadyPairSurvivesImmediateLeaderCrash(t *testing.T) {
 	t.Parallel()
 	promises := map[string]func(t *testing.T, p testPair){
@@ -220,8 +220,8 @@ func TestRollingUpdateAddsWitness(t *testing.T) {
 	})
 }
 
-// A node that can read but not write the witness reports this before a failover needs it, both at
-// startup and when it loses the permission later.
+// A node that lacks permission to write to the witness shows the error in its Status, so that an
+// operator can fix the permission before a failover depends on it.
 func TestNodeReportsMissingWriteAccessToWitness(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -12,8 +12,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
-// Status and metrics show which nodes of a pair have the newest writes, and since when. A stale
-// node that restarts alone names the node that must be started.
+// In a cell of two nodes and a witness, Status shows which nodes have the newest writes. A node
+// that missed writes and restarts alone tells the operator to start the other node.
 func TestWitnessStatusNamesNodesWithNewestWrites(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -47,8 +47,8 @@ func (z zoneLayout) awaitVotes(t *testing.T, cell *chubbytest.Cell, want map[str
 	}
 }
 
-// Replicas that start with most votes in one zone move the votes, and then keep their cell and its
-// contents when a whole zone loses power.
+// When most voters start in one availability zone, the cell spreads the votes across the zones, and
+// then keeps its data when a whole zone loses power.
 func TestCellSurvivesLossOfAnyZone(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
