@@ -95,8 +95,8 @@ func TestFastGetDoesNotWaitForRevisionOfOldCell(t *testing.T) {
 	})
 }
 
-// After the cell is replaced by a new one, a watch returns ErrLagged instead of the old cell's
-// buffered events. Otherwise later reads would wait for the old cell's revision numbers.
+// If a cell is replaced by a new one while a watch still has unread events, the watch returns
+// ErrLagged instead of delivering those outdated events.
 func TestSlowWatchDropsEventsOfOldCell(t *testing.T) {
 	withReplaceableCell(t, func(t *testing.T, cell replaceableCell) {
 		remote := cell.Dial()

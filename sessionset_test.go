@@ -124,7 +124,8 @@ func TestSessionOfLastEpochIsNotKept(t *testing.T) {
 	})
 }
 
-// A Client drops an expired session's cached data before it asks the cell to close that session.
+// When a session expires, the Client clears that session's cache before it asks the cell to close
+// the session, so that it cannot serve stale data afterwards.
 func TestLostSessionEndsHereFirst(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, clock *hook.JumpClock) {
 		cacheDropped, closed := make(endListener), make(chan SessionID, 1)

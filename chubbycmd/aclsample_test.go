@@ -7,8 +7,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// Without -r, chubby acl checks the permissions of only 100 keys below a large directory, and tells
-// the user so.
+// After chubby acl changes a large directory's permissions without -r, it checks only the first 100
+// keys inside for permissions of their own, and says so.
 func TestACLWithoutRecursionSamplesLargeTree(t *testing.T) {
 	client, err := chubby.Dial(t.Context(), chubby.DialOptions{Addrs: []string{useCell(t)}})
 	if err != nil {

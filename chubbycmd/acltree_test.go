@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// New permissions on a directory also apply to its keys from before access control was turned on.
-// Newer keys keep their own permissions unless -r is given.
+// When a user changes a directory's permissions, the keys inside that were created before access
+// control was turned on get the new permissions too. Newer keys change only with -r.
 func TestACLOfDirectoryAppliesToOlderKeys(t *testing.T) {
 	useCell(t)
 	runScript(t, []scriptLine{

@@ -73,8 +73,8 @@ func words(t *testing.T, line string) (list []string) {
 	return list
 }
 
-// If releasing a lock hangs during shutdown, the command prints a notice and keeps trying until the
-// user sends a second signal.
+// If releasing a lock hangs after the first SIGTERM, the chubby command prints a notice and keeps
+// waiting until a second signal arrives.
 func TestSecondSignalCancelsSlowRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		signals := make(chan os.Signal, 8)

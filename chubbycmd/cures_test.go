@@ -160,8 +160,8 @@ func commandsIn(text string) (list []string) {
 	return list
 }
 
-// An operator can replace a member that lost its disk by running the commands that chubby suggests.
-// chubby suggests no replacement if a restart may be enough.
+// After a member restarts with an empty disk, an operator can replace it by running the command
+// that chubby status suggests.
 func TestSuggestedCommandsReplaceLostMember(t *testing.T) {
 	w := newWard(t, "web-0", "web-1", "web-2")
 	w.start("web-0", "web-1", "web-2")

@@ -10,8 +10,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// chubby status points out an election whose leader changes too often, but still reports the cell
-// as healthy.
+// chubby status warns about an election that has had 11 leaders in ten minutes, but still reports
+// the cell as healthy.
 func TestStatusNamesFlappingElection(t *testing.T) {
 	t.Parallel()
 	o := operate(t, 1, false, listenAnywhere)

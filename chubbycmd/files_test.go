@@ -23,7 +23,8 @@ func cell(t *testing.T) string {
 	return node.Status().Members[0].Addr
 }
 
-// The commands that read and write keys give the expected output and exit codes.
+// chubby set, get, ls, stat and rm print the expected output and exit code for a table of valid and
+// invalid command lines.
 func TestFileCommandsGiveExpectedOutputAndCode(t *testing.T) {
 	useCell(t)
 	const anything = "*"
@@ -83,7 +84,8 @@ func TestFileCommandsGiveExpectedOutputAndCode(t *testing.T) {
 	}
 }
 
-// chubby set with --ttl and --if-holds succeeds while the lock is held, and fails after Unlock.
+// chubby set can create an expiring key (--ttl) on condition that a given lock is still held
+// (--if-holds), and fails once that lock is released.
 func TestSetWithTTLWhileHeld(t *testing.T) {
 	bare(t)
 	addr := cell(t)
@@ -126,8 +128,8 @@ type fullDisk struct{}
 
 func (fullDisk) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
-// A command that cannot write its output exits with the code for "outcome unknown", so that scripts
-// assume neither success nor failure.
+// If stdout is on a full disk, a chubby command exits with the code for "outcome unknown", because
+// its change may already have been applied.
 func TestUnwritableOutputExitsAsUncertain(t *testing.T) {
 	useCell(t)
 	for _, args := range []string{

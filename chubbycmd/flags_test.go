@@ -30,7 +30,8 @@ func TestEmptyFlagIsRefused(t *testing.T) {
 	}
 }
 
-// A write with an empty condition, as from an unset shell variable, fails and changes nothing.
+// chubby set and chubby rm fail and change nothing if --if-holds or --if-generation is empty, as
+// happens with an unset shell variable.
 func TestEmptyConditionChangesNothing(t *testing.T) {
 	useCell(t)
 	if code, _, errs := typed(t, "", "set", "/a", "of the holder"); code != exitDone {

@@ -23,8 +23,8 @@ import (
 
 var rounds = flag.Int("rounds", 1, "how often TestLockedProgramsNeverOverlap does each of five things to a holder")
 
-// Under chubby lock, a holder's program writes its last line before the next holder's program
-// writes its first, whatever fault hits the holder.
+// Two programs that run under chubby lock with the same lock never run at the same time, even if
+// the holder is killed, frozen or cut off from the cell.
 //
 //	go test -run TestLockedProgramsNeverOverlap ./chubbycmd -rounds 40 -timeout 30m
 func TestLockedProgramsNeverOverlap(t *testing.T) {

@@ -21,8 +21,8 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// chubby serve exits after a fault that a restart can fix, and otherwise stays up to explain the
-// fault on its HTTP pages.
+// chubby serve exits after a disk I/O error, which a restart may fix. With corrupt data it stays up
+// instead, so that its status page can explain the problem.
 func TestServeExitsOnlyIfRestartHelps(t *testing.T) {
 	for _, tt := range []struct {
 		fault error
@@ -78,8 +78,8 @@ func TestRepeatedHTTPServerErrorIsLoggedOnce(t *testing.T) {
 	}
 }
 
-// When its node cannot run, chubby serve suggests a fix for the local machine only, because the
-// rest of the cell may be healthy.
+// When a local problem such as a full disk stops chubby serve, the error says what to fix on this
+// machine and does not suggest diagnosing the whole cell.
 func TestServeErrorSuggestsLocalFix(t *testing.T) {
 	for _, tt := range []struct {
 		err        error

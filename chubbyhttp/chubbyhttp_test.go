@@ -27,7 +27,8 @@ func get(h http.Handler, path, accept string) *httptest.ResponseRecorder {
 	return w
 }
 
-// Handler serves each of its paths with the right content type, however the prefix is spelled.
+// Handler serves the status, health and metrics endpoints with the right content types, whether its
+// URL prefix is written as "/chubby", "/chubby/" or "chubby", or is empty.
 func TestHandlerServesEveryPathUnderPrefix(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1)
@@ -148,8 +149,8 @@ func TestStoppedMemberIsLiveButNotRunning(t *testing.T) {
 	})
 }
 
-// status.json lists the members and settings on every node, and adds leader-only statistics on the
-// Raft leader.
+// Every node lists the cell's members in /status.json, but only the Raft leader adds when it last
+// heard from each member and how many failures the cell can tolerate.
 func TestStatusJSONReportsLeaderAndMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)

@@ -252,8 +252,8 @@ func (s *service) send(i int, text string) net.Conn {
 	return conn
 }
 
-// A follower aborts the requests that it forwarded to an unreachable leader once the cell has
-// replaced that leader.
+// If the leader becomes unreachable while a follower is forwarding requests to it, the follower
+// aborts those requests as soon as a new leader is elected.
 func TestFollowerAbortsRequestsToUnreachableLeader(t *testing.T) {
 	next := func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
@@ -290,8 +290,8 @@ func TestFollowerAbortsRequestsToUnreachableLeader(t *testing.T) {
 	})
 }
 
-// While a stuck handler delays a leader change, new requests fail with 503 after their configured
-// time limit (Wait).
+// While a resigning leader waits for a stuck request to finish, new requests wait only for their
+// configured time limit and then fail with 503.
 func TestWaitLimitAppliesDuringDrain(t *testing.T) {
 	var finish chan struct{}
 	inService(t, func(http.ResponseWriter, *http.Request) { <-finish }, func(t *testing.T, s *service) {

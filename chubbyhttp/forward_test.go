@@ -194,8 +194,8 @@ func TestForwardingThroughProxyTargetsLeader(t *testing.T) {
 	}
 }
 
-// A forwarded request keeps its whole body when the leader is not ready yet, even if a custom
-// RoundTripper does not wait for 100 Continue.
+// If a follower has to retry a POST because the leader is not serving yet, the body still arrives
+// intact, even when the follower uses a custom http.RoundTripper.
 func TestRoundTripperKeepsTheBody(t *testing.T) {
 	inService(t, echoBody, func(t *testing.T, s *service) {
 		conns := s.handlers[0].Transport
@@ -212,8 +212,8 @@ func TestRoundTripperKeepsTheBody(t *testing.T) {
 	})
 }
 
-// A server that reuses a crashed leader's address refuses that leader's requests, even if the
-// server leads a different election.
+// If the leader of an unrelated election takes over a crashed leader's address, it does not execute
+// the HTTP requests that were meant for the crashed leader.
 func TestLeaderOfOtherElectionRefusesRequest(t *testing.T) {
 	for _, otherCell := range []bool{false, true} {
 		inService(t, func(http.ResponseWriter, *http.Request) { t.Error("next ran") }, func(t *testing.T, s *service) {
@@ -244,8 +244,8 @@ func TestLeaderOfOtherElectionRefusesRequest(t *testing.T) {
 	}
 }
 
-// Forwarding works if the leader serves the handler without the follower's path prefix, and fails
-// with 503 if the leader uses a different prefix.
+// A follower that serves under a URL prefix can forward requests to a leader that uses no prefix.
+// If the leader uses a different prefix, the request fails with 503.
 func TestForwardingToLeaderWithOtherPrefix(t *testing.T) {
 	node := openNode(t)
 	for prefix, want := range map[string]string{"": "200 /7 x", "/shop": "503"} {
@@ -331,8 +331,8 @@ func (listening) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", addr)
 }
 
-// A leader that is not a cell member logs advice if it publishes a wildcard address such as
-// [::]:80, because followers cannot work out its host.
+// If a remote client wins the election and publishes an address without a host, such as [::]:80, it
+// logs advice to publish its real address, because followers cannot reach it.
 func TestRemoteLeaderWithWildcardAddressIsWarned(t *testing.T) {
 	inService(t, echoBody, func(t *testing.T, s *service) {
 		client := s.cell.Dial()

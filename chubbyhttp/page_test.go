@@ -56,8 +56,8 @@ func TestStatusPageShowsAllMembers(t *testing.T) {
 	})
 }
 
-// All requests for the status page within one second share one probe of the members, so reloading
-// the page adds no load to the cell.
+// Twenty simultaneous requests for the status page make the node query the other members only once,
+// so that many viewers do not overload the cell.
 func TestStatusPageRequestsShareOneProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)

@@ -10,7 +10,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// HTTP works over the test cell's network in virtual time, and is subject to the cell's partitions.
+// An HTTP server on a test cell's simulated network is reachable from another node until a
+// partition separates the two nodes.
 func TestHTTPOnTheCellsNetwork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)

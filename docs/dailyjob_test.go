@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// The daily cron job shown in command.md is retried until it succeeds once. The job prints nothing
-// unless it fails, because cron mails all output.
+// The daily cron script in command.md runs its job again after a failure, but not after a success
+// on the same day. The script prints nothing on success, because cron mails all output.
 func TestDailyJobRunsUntilFirstSuccess(t *testing.T) {
 	if _, err := exec.LookPath("sh"); err != nil || runtime.GOOS == "windows" || testing.Short() {
 		t.Skip("takes a shell, and some seconds")

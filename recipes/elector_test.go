@@ -68,7 +68,8 @@ func TestElectorFailsOverOnCloseAndCrash(t *testing.T) {
 	})
 }
 
-// An Elector reports a campaign that the cell refuses, and retries with backoff until it succeeds.
+// If an Elector cannot campaign because its path is below a file, IsLeader returns that error, and
+// the Elector retries with backoff until the file is deleted.
 func TestElectorRetriesRefusedCampaign(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Leader().Client

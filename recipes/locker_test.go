@@ -71,8 +71,8 @@ func TestLockerRunsJobOncePerInterval(t *testing.T) {
 	})
 }
 
-// A Locker rejects invalid arguments, and a recorded run time in the far future does not block a
-// job.
+// A Locker rejects invalid arguments such as an empty job name. It also still lets a job run if the
+// stored time of the job's last run is far in the future.
 func TestLockerRejectsInvalidArguments(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Leader().Client

@@ -81,8 +81,8 @@ func TestUpdateDoesNotChangeMemberOfNewCell(t *testing.T) {
 	})
 }
 
-// If a job started in an old cell fails, Locker does not erase the record of a successful run in
-// the replacement cell.
+// If the cell is replaced while a job is running and the job then fails, Locker keeps the new
+// cell's record that another process has completed the job.
 func TestFailedRunKeepsRecordOfNewCell(t *testing.T) {
 	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx, remote := within(t, 2*time.Minute), cell.Dial()

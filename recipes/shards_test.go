@@ -107,8 +107,8 @@ func even(t *testing.T, counts map[string]int, instances, parts int) {
 	}
 }
 
-// While 100 instances restart, crash or are partitioned, none of their 1,000 shards ever has two
-// workers, and all shards have a worker again one lease after the last fault.
+// When 100 workers share 1,000 pieces of work (shards), no piece ever has two workers at once, and
+// every piece has a worker again after each restart, crash or partition.
 func TestShardsKeepOneOwnerThroughFaults(t *testing.T) {
 	const instances, parts = 100, 1000
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
@@ -193,8 +193,8 @@ func TestShardsKeepOneOwnerThroughFaults(t *testing.T) {
 	}, noGrace)
 }
 
-// If the work function fails, Shards.Run hands its shards to other instances and returns the error.
-// A function that finishes early is not called again.
+// If a worker's function returns an error, Shards.Run returns that error and the other worker takes
+// over the failed worker's share of the work.
 func TestShardsRunHandsOverPartsOnError(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
@@ -246,8 +246,8 @@ func TestShardsRunHandsOverPartsOnError(t *testing.T) {
 	})
 }
 
-// An instance rejoins the group that shares the shards, even if the cell's disks were full when the
-// instance opened its new session.
+// A worker in Shards.Run that lost its session in a partition gets its share of the work back, even
+// if the cell's disks are temporarily full when it reconnects.
 func TestShardsInstanceRejoinsAfterFullDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
@@ -276,7 +276,8 @@ func TestShardsInstanceRejoinsAfterFullDisk(t *testing.T) {
 	}, noGrace)
 }
 
-// NewShards and Run reject invalid paths, parts, instances and functions.
+// NewShards and Shards.Run return an error for invalid arguments, such as duplicate shard names, a
+// negative weight or a nil function.
 func TestShardsRejectInvalidArguments(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Leader().Client

@@ -11,7 +11,8 @@ import (
 	"github.com/chubbygo/chubby/recipes"
 )
 
-// Watcher.Update notifies every other Watcher once, but not the Watcher that made the call.
+// Of three Watchers on the same path, the one that calls Update gets no callback, and the other two
+// get one callback per call.
 func TestWatcherUpdateNotifiesOtherWatchers(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// The lock benchmark computes how long two clients both believed that they held the lock, and how
-// long the first client stalled.
+// From the recorded lock states of two clients, the benchmark computes how long both believed that
+// they held the same lock.
 func TestEvaluateMeasuresOverlapDoubtAndStall(t *testing.T) {
 	const s = time.Second
 	tests := []struct {

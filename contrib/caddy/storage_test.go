@@ -102,8 +102,8 @@ func (p page) Close() error {
 	return nil
 }
 
-// After a reload the node uses the new configuration's log, and after a rejected reload it keeps
-// the old log.
+// After Caddy reloads its configuration, the chubby node writes to the newly configured log. If
+// Caddy rejects the configuration, the node keeps its previous log.
 func TestReloadRedirectsNodeLog(t *testing.T) {
 	t.Setenv("XDG_DATA_HOME", t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())

@@ -94,7 +94,8 @@ func (r *replica) resign() {
 	<-r.ended
 }
 
-// During repeated switchovers under load, no gRPC call fails and each order runs once.
+// While the leadership is handed from server to server under load, every gRPC call succeeds and is
+// executed exactly once.
 func TestSwitchoverLosesNoCall(t *testing.T) {
 	cell := chubbytest.NewCell(t, 3)
 	cell.Leader()
@@ -221,7 +222,8 @@ func TestRollingRestartLosesNoCall(t *testing.T) {
 	}
 }
 
-// A server refuses calls if it is not the leader, or if the client already knows a newer leader.
+// A gRPC server refuses a call after it has resigned as leader, or if the call's metadata shows
+// that a newer leader exists.
 func TestNonLeaderRefusesCalls(t *testing.T) {
 	cell := chubbytest.NewCell(t, 1)
 	next := &resource{made: make(map[string]int)}

@@ -135,7 +135,8 @@ func say(s grpc.ClientStream, text string) error {
 	return s.RecvMsg(new(message))
 }
 
-// An idle stream and a stream that the client does not read do not block repeated leader changes.
+// A gRPC leader can hand over to the next leader within seconds, even if clients keep streams open
+// that are idle or that they have stopped reading.
 func TestOpenStreamsDoNotBlockLeaderChange(t *testing.T) {
 	inChat(t, func(t *testing.T, c *chat) {
 		resign := c.elect(0, orders)
@@ -189,7 +190,8 @@ func TestStreamEndsWithItsLeader(t *testing.T) {
 	}
 }
 
-// A panic in a stream handler reaches the recovery interceptor earlier in the chain.
+// If a gRPC stream handler panics, chubby's interceptor passes the panic on, so that the
+// application's own recovery interceptor can turn it into an error.
 func TestPanicReachesEarlierInterceptors(t *testing.T) {
 	inChat(t, func(t *testing.T, c *chat) {
 		c.elect(0, orders)
@@ -200,8 +202,8 @@ func TestPanicReachesEarlierInterceptors(t *testing.T) {
 	})
 }
 
-// A gRPC server that reuses a crashed leader's address refuses that leader's calls, even if the
-// server leads a different election.
+// If the leader of an unrelated election takes over a crashed leader's address, it refuses the gRPC
+// calls that were meant for the crashed leader.
 func TestLeaderOfOtherElectionRefusesCall(t *testing.T) {
 	inChat(t, func(t *testing.T, c *chat) {
 		if _, err := c.cell.Node(1).Campaign(t.Context(), orders, []byte(c.addr(0))); err != nil {
@@ -217,8 +219,8 @@ func TestLeaderOfOtherElectionRefusesCall(t *testing.T) {
 	})
 }
 
-// A gRPC call fails with helpful advice if the leader is not a cell member and publishes a wildcard
-// address, from which clients cannot work out its host.
+// If a remote client wins the election and publishes an address without a host, such as [::]:80,
+// gRPC calls to it fail with advice to publish its real address.
 func TestWildcardAddressErrorNamesTheFix(t *testing.T) {
 	inChat(t, func(t *testing.T, c *chat) {
 		if _, err := c.cell.Dial().Campaign(t.Context(), orders, []byte("[::]:80")); err != nil {

@@ -109,7 +109,8 @@ func (c oneConfigMap) Update(_ context.Context, from client.Object, _ ...client.
 	return nil
 }
 
-// A replaced leader does not overwrite an object that its successor has written.
+// In the example Kubernetes operator, a former leader cannot overwrite a ConfigMap that a newer
+// leader has already written.
 func TestReplacedLeaderDoesNotOverwrite(t *testing.T) {
 	kube := oneConfigMap{m: &corev1.ConfigMap{}}
 	reconcileAs := func(generation uint64) error {

@@ -37,8 +37,8 @@ func order(t *testing.T, addr net.Addr, number int) (by string) {
 	return m[2]
 }
 
-// Orders get consecutive numbers at any replica, even when the leader stops and another replica
-// takes over.
+// The example service numbers orders without gaps, whichever replica receives them, even when the
+// leader stops and another replica takes over.
 func TestOrderNumbersHaveNoGapAcrossFailover(t *testing.T) {
 	cell := chubbytest.NewCell(t, 3)
 	defer http.DefaultClient.CloseIdleConnections()

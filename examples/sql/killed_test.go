@@ -16,8 +16,8 @@ import (
 	"github.com/chubbygo/chubby/fence/sqlfence"
 )
 
-// PostgreSQL cancels the long statement of a killed leader, so the successor can proceed, with both
-// Do and Check.
+// If a leader is killed in the middle of a long SQL statement, PostgreSQL cancels the statement, so
+// that the next leader can write without waiting for it.
 func TestKilledLeaderInLongStatement(t *testing.T) {
 	socket := postgres(t)
 	if socket == "" {

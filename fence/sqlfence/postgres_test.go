@@ -106,8 +106,8 @@ func forDoAndCheck(t *testing.T, test func(t *testing.T, server *fakePostgres, g
 	}
 }
 
-// When many workers share a Guard, only one at a time waits for the row lock in the database, and
-// the rest queue inside the process.
+// When many goroutines start fenced transactions through one Guard, only one of them waits for the
+// row lock in the database, and the rest wait inside the process.
 func TestOneWorkerWaitsInTheDatabase(t *testing.T) {
 	forDoAndCheck(t, func(t *testing.T, server *fakePostgres, g *Guard, fenced fencedCall) {
 		finish := make(chan struct{})

@@ -197,8 +197,8 @@ func TestStartWorksAfterBinaryIsRemoved(t *testing.T) {
 	}
 }
 
-// The watchdog process (the guard) keeps the supervised program's arguments off its own command
-// line, so that `pkill -f` for the program does not kill the watchdog.
+// The command line of chubby's watchdog process does not mention the program that it supervises, so
+// `pkill -f PROGRAM` does not kill the watchdog too.
 func TestGuardIsNotNamedLikeItsProgram(t *testing.T) {
 	t.Parallel()
 	_, lines := begin(t, second, `echo $PPID >&3; sleep 1000`)

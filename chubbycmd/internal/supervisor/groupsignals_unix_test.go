@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// The helper process that listens for signals prints each signal that its process group receives,
-// and exits when its parent closes the pipe.
+// The helper process that detects signals sent to a whole process group prints the number of each
+// such signal, and exits when its stdin is closed.
 func TestGroupListenerReportsSignals(t *testing.T) {
 	cmd := guardCommand([]string{os.Args[0], "guard"}, argGroupListener)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -38,8 +38,8 @@ func TestGroupListenerReportsSignals(t *testing.T) {
 	}
 }
 
-// The supervisor skips forwarding a signal to a process group that has just received it directly,
-// but still forwards the next signal.
+// If a program's process group has just received a signal directly, the supervisor does not forward
+// a second copy. A signal that arrives a second later is forwarded as usual.
 func TestRelaySkipsGroupThatHasTheSignal(t *testing.T) {
 	const s, start = syscall.SIGHUP, time.Hour
 	for name, c := range map[string]struct {

@@ -58,8 +58,8 @@ func takeAll(t *testing.T, db *sql.DB) (n int, release func()) {
 	}
 }
 
-// The SQL witness client reserves a pool connection so that a busy application cannot starve it,
-// unless the pool has only one connection.
+// The SQL witness client keeps one database connection for itself, so that it still works when the
+// application uses up the pool. It reserves nothing from a pool of one connection.
 func TestRegisterReservesOnePoolConnection(t *testing.T) {
 	for limit, left := range map[int]int{0: 10, 1: 1, 4: 3} {
 		synctest.Test(t, func(t *testing.T) {

@@ -59,9 +59,8 @@ const (
 	anyVersion = "takes any version for a missing value"
 )
 
-// The conformance suite accepts a correct witness store. TestSuiteDetectsFaultyRegisters reruns
-// this test in a child process with faulty stores, most of which go straight to Race so that the
-// earlier checks in [Test] do not catch them first.
+// The conformance suite accepts a correct witness store. TestSuiteDetectsFaultyRegisters also runs
+// this test in a child process, where an environment variable makes the store faulty.
 func TestSuiteAcceptsCorrectRegister(t *testing.T) {
 	s := &store{fault: os.Getenv(faultKey)}
 	if s.fault != "" && s.fault != anyVersion {

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// The client uses HTTP/1.1, so that a request that times out on a dead connection also discards
-// that connection.
+// The witness's HTTP client uses HTTP/1.1 even if the server offers HTTP/2, because HTTP/2 would
+// keep reusing a dead connection after a request times out.
 func TestConcurrentRequestsShareNoConnection(t *testing.T) {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) { io.WriteString(w, q.Proto) }))
 	s.EnableHTTP2 = true
