@@ -10,8 +10,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A client with an outdated address list learns the current members from the one member that it
-// reaches, and keeps working after that member is replaced too.
+// A client learns the addresses of new members from the cell, so it keeps working after all its
+// configured addresses have stopped responding.
 func TestClientDiscoversReplacedMembers(t *testing.T) {
 	for _, retries := range []int{0, 1} {
 		synctest.Test(t, func(t *testing.T) {

@@ -2,8 +2,8 @@ package hook
 
 import "testing"
 
-// The reflection helper Part finds a nested unexported struct field by its type, and panics if
-// there is no such field.
+// Tests can use Part to fetch a struct's unexported field by its type, and Part panics if the
+// struct has no such field.
 func TestPartFindsFieldByType(t *testing.T) {
 	type options struct{ hooks *Hooks }
 	node := &struct {

@@ -8,7 +8,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// The pages of a directory add up to its full listing, for every page size and principal.
+// Listing a directory page by page returns the same children as listing it at once, for any page
+// size and for users with different permissions.
 func TestPagesAddUpToFullList(t *testing.T) {
 	m := NewMachine(New("c", 1))
 	openSessions(t, m, 1)

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// A tree behaves like a sorted map under random writes, and its frozen copies never change.
+// The in-memory tree behaves like a sorted map under random writes, and later writes never change
+// an earlier snapshot of the tree.
 func TestTreeMatchesMapAndFrozenCopiesStay(t *testing.T) {
 	type writer struct {
 		tree tree[int]

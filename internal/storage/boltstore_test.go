@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// Creating the data directory returns an error for an impossible path or a dangling symbolic link.
-// It must not loop where the system claims that the parent is missing, as in /proc.
+// Creating the data directory fails with an error, instead of looping forever, if the path cannot
+// exist (as under /proc) or is a dangling symbolic link.
 func TestImpossibleDataDirectoryFails(t *testing.T) {
 	impossible := "/proc/chubby/a"
 	switch runtime.GOOS {

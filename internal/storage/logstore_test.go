@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A new node keeps running with a gapless log when the first log entries arrive after a snapshot
-// that already covers them.
+// A new node that has installed a snapshot keeps a log without gaps when delayed entries from
+// before that snapshot arrive.
 func TestFirstEntriesAfterSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := places(t)["memory"]

@@ -143,8 +143,8 @@ func TestDamagedOlderSnapshotFileIsIgnored(t *testing.T) {
 	}
 }
 
-// When the snapshot in snap.db is lost, Open refuses the directory and Salvage recovers from the
-// older snapshot.
+// When the newest snapshot is lost, Open refuses the data directory, and the repair (Salvage)
+// recovers the data from the previous snapshot and the log.
 func TestSalvageFallsBackToOlderSnapshot(t *testing.T) {
 	p := places(t)["dir"]
 	s := p.founded(t)
@@ -164,8 +164,8 @@ func TestSalvageFallsBackToOlderSnapshot(t *testing.T) {
 	}
 }
 
-// A node keeps its old snapshot if Recover fails halfway, just after writing a much smaller new
-// snapshot.
+// A node's existing snapshot is still intact after a disaster recovery (Recover) fails halfway
+// through replacing it.
 func TestInterruptedRecoverKeepsOldSnapshot(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
@@ -348,8 +348,8 @@ func cutSnapshots(t *testing.T, disk *iotrace.Disk, dir string, complete []uint6
 	}
 }
 
-// Open writes to a snapshot file only if an older release modified the file in place, because that
-// release's fsync may have failed.
+// Opening a data directory leaves this release's snapshot file untouched, but rewrites the header
+// of a file from an older release, which may not have reached the disk.
 func TestSnapshotFileIsWrittenOnce(t *testing.T) {
 	p := places(t)["dir"]
 	s := p.founded(t)

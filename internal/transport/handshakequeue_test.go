@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 )
 
-// Connections get handshake slots in arrival order, except that one host cannot take all slots and
-// members never wait.
+// A node handles the handshakes of incoming connections in arrival order, but lets cell members
+// skip the queue and keeps any one host from taking all the capacity.
 func TestHandshakesRunInArrivalOrder(t *testing.T) {
 	for name, c := range map[string]struct {
 		come  string // hosts, in order; m is that of a member
@@ -57,7 +57,8 @@ func TestHandshakesRunInArrivalOrder(t *testing.T) {
 	}
 }
 
-// A full handshake queue drops a connection of the busiest host.
+// When too many incoming connections wait for a handshake, a node drops one from the host that has
+// the most connections waiting.
 func TestFullQueueDropsBusiestHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHandshakeQueue(1)

@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// Idle clients send their stream keepalives at different times, so that the member's heartbeats do
-// not queue behind thousands of keepalives.
+// Idle clients send their connection keepalives at different times, so that a member does not
+// receive thousands of keepalives at once.
 func TestClientKeepalivesAreSpreadOverTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients = 1000

@@ -12,8 +12,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A Raft vote is delayed until the old leader's lease for local reads has expired on both the
-// candidate and the voter. A pre-vote is not delayed.
+// A node neither requests nor casts a Raft vote while the lease for local reads that it granted to
+// the old leader is still running. Pre-votes are not delayed.
 func TestVotesWaitForReadLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, clock := memnet.New(), clock.Time()

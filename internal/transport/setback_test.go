@@ -41,8 +41,8 @@ type raftInTerm struct {
 
 func (r *raftInTerm) CurrentTerm() uint64 { return r.term }
 
-// After a change of term, the Raft leader expects a follower to still have only the entries known
-// to be committed, because another leader may have replaced the rest.
+// When checking whether a follower has lost data, a Raft leader expects only committed entries from
+// earlier terms, because another leader may have replaced the uncommitted entries.
 func TestCommittedEntriesAreOwedInLaterTerms(t *testing.T) {
 	p, r := &peer{t: new(Transport)}, &raftInTerm{term: 3}
 	var view raftView = r
@@ -58,8 +58,8 @@ func TestCommittedEntriesAreOwedInLaterTerms(t *testing.T) {
 	}
 }
 
-// The transport detects an AppendEntries request whose terms contradict the last entry of the
-// snapshot.
+// A follower detects when incoming log entries have Raft terms that are impossible given the last
+// entry of its snapshot.
 func TestAppendThatContradictsSnapshotIsDetected(t *testing.T) {
 	const index, term = 10, 3 // the end of the snapshot
 	for _, c := range []struct {

@@ -7,8 +7,8 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// The limiter of concurrent calls counts each call that it rejects with ErrOverloaded, because no
-// other component sees those calls.
+// When too many calls run at once, the limiter rejects further calls with ErrOverloaded and counts
+// each rejection.
 func TestOverloadedCallsAreCounted(t *testing.T) {
 	var c Calls
 	began := 0

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// The adaptive timeout grows with recent slow responses up to its maximum, and later returns to its
-// minimum.
+// A request timeout grows, up to a maximum, after slow responses, and returns to its minimum a few
+// seconds later.
 func TestTimeoutFollowsRecentSlowResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ms = time.Millisecond

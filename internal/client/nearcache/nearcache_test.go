@@ -96,8 +96,8 @@ func fill(t *testing.T, k *Cache, path string) {
 	t.Fatalf("%s is never kept", path)
 }
 
-// A cache renews its lease while it is read, stops contacting the Raft leader when it is idle, and
-// restarts at the next read.
+// A client's cache stops contacting the Raft leader while nobody reads from the cache, and resumes
+// at the next read.
 func TestIdleCacheStopsRenewingItsLease(t *testing.T) {
 	inBubble(t, func(t *testing.T, k *Cache, l *leader) {
 		for round := range 3 {
@@ -122,7 +122,8 @@ func TestIdleCacheStopsRenewingItsLease(t *testing.T) {
 	})
 }
 
-// A cache drops only the key that the Raft leader invalidates, and Drop empties the whole cache.
+// When the Raft leader reports that one key has changed, a client's cache drops that key and keeps
+// the other keys.
 func TestInvalidationDropsOnlyItsKey(t *testing.T) {
 	inBubble(t, func(t *testing.T, k *Cache, l *leader) {
 		fill(t, k, "/f")

@@ -80,8 +80,8 @@ func TestVoterRefusesUnsafePromises(t *testing.T) {
 	})
 }
 
-// When the Raft leader gives up its lease for local reads, a follower may vote again at once,
-// unless the follower has since granted a newer lease.
+// A follower that promised not to vote during the Raft leader's read lease may vote as soon as the
+// leader gives up that lease. Giving up an earlier lease has no such effect.
 func TestReleaseEndsOnlyEarlierPromises(t *testing.T) {
 	for _, c := range []struct {
 		name        string
@@ -111,8 +111,8 @@ func TestReleaseEndsOnlyEarlierPromises(t *testing.T) {
 	}
 }
 
-// A voter's promise outlasts the Raft leader's read lease with clocks that are 1% off, and is
-// shorter than the heartbeat timeout.
+// A follower's promise not to vote lasts longer than the Raft leader's lease for local reads, even
+// if their clocks drift by 1%, but less than the heartbeat timeout.
 func TestPromiseOutlastsLeaseDespiteDrift(t *testing.T) {
 	for _, heartbeat := range []time.Duration{20 * time.Millisecond, 50 * time.Millisecond, 200 * time.Millisecond, time.Minute} {
 		lease := Lease(heartbeat)

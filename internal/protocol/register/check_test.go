@@ -70,8 +70,8 @@ func (s *store) Swap(_ context.Context, version string, value []byte) error {
 
 var errDown, errThrottled = errors.New("down"), errors.New("too many requests")
 
-// Prove returns ErrUnsafe for a store without atomic compare-and-swap, and accepts a correct store
-// even if it is slow or throttled.
+// The safety check of a witness store returns ErrUnsafe if the store's compare-and-swap is not
+// atomic, and accepts a correct store that is merely slow.
 func TestProveDetectsUnsafeStores(t *testing.T) {
 	for name, c := range map[string]struct {
 		store *store
@@ -122,8 +122,8 @@ func TestProveLeavesAnotherValue(t *testing.T) {
 	})
 }
 
-// The witness store's safety check makes up version strings that are wrong but have the same format
-// as the real version.
+// To test whether a store rejects a write with the wrong version, the safety check derives a
+// version string that looks valid but differs from the real version.
 func TestWrongVersionDiffersButLooksValid(t *testing.T) {
 	for v, want := range map[string]string{"7": "1", "11": "12", `"d41d8f"`: `"d41d81"`, "-": "-1"} {
 		if got := wrongVersion(v); got != want {

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// The error for a malformed address names the mistake, such as a URL or a missing port. CheckAddr
-// leaves the syntax of the port to the Network.
+// The error for a malformed network address names the mistake, such as a URL prefix or a missing
+// port.
 func TestAddressErrorsNameTheCause(t *testing.T) {
 	for _, c := range []struct {
 		addr, cause string

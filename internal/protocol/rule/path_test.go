@@ -74,7 +74,8 @@ func TestPathErrorSuggestsEscaping(t *testing.T) {
 	}
 }
 
-// CleanPath accepts a single component that fills Limits.PathBytes, and refuses a longer one.
+// A path that consists of one long name is accepted up to the length limit for paths, and refused
+// if it is one byte longer.
 func TestComponentMayFillPathLimit(t *testing.T) {
 	l := Limits{}.WithDefaults()
 	if _, err := CleanPath("/"+strings.Repeat("a", l.PathBytes-1), "local", l); err != nil {
@@ -85,7 +86,8 @@ func TestComponentMayFillPathLimit(t *testing.T) {
 	}
 }
 
-// ErrNotDir names the file that is in the way, and suggests deleting it.
+// When a path uses a file as if it were a directory, the error names that file and suggests
+// deleting it.
 func TestNotDirNamesFile(t *testing.T) {
 	err := ResultError("p", &command.Result{Code: command.NotDir, Path: "/file"})
 	if !errors.Is(err, fault.ErrNotDir) || !strings.Contains(err.Error(), "/file is a file") || !strings.Contains(err.Error(), "delete") {

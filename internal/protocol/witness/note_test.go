@@ -40,7 +40,7 @@ func vote(t *testing.T, v *Voter, id, self raft.ServerID, term uint64, last Posi
 	return ok
 }
 
-// The witness votes for a node that it does not know only if it can tell that the node's log has
+// The witness votes for a node that it has no record of only if that node's log provably contains
 // all committed entries.
 func TestVoteForUnnamedNode(t *testing.T) {
 	const c = raft.ServerID("c.1")
@@ -84,8 +84,8 @@ func TestWitnessRefusesRolledBackDisk(t *testing.T) {
 	}
 }
 
-// A node loses the witness's permission to run without its peer once a clone with the same node ID
-// gets the witness's vote.
+// In a two-node cell, the witness stops letting a node lead alone once a second process with the
+// same node ID has won the witness's vote.
 func TestCloneStopsOriginalFromRunningAlone(t *testing.T) {
 	for _, term := range []uint64{2, 3} {
 		r, id, va, _ := found(t)
@@ -101,8 +101,8 @@ func TestCloneStopsOriginalFromRunningAlone(t *testing.T) {
 	}
 }
 
-// A new cell may take over an occupied witness store only from an earlier diskless cell of the same
-// name.
+// A new cell may overwrite another cell's data in the witness store only if both cells have the
+// same name, both run without disks, and the other cell is older.
 func TestOnlyLaterDisklessCellTakesRegister(t *testing.T) {
 	for _, c := range []struct {
 		old, next Lineage

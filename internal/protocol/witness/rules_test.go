@@ -2,8 +2,8 @@ package witness
 
 import "testing"
 
-// The witness gives one vote per term, only to a node that holds all data, and follows no leader of
-// an older term.
+// The witness votes for at most one node per Raft term, and never for a node that may lack
+// committed entries.
 func TestWitnessVotesOnlyForHolderOncePerTerm(t *testing.T) {
 	for _, c := range []struct {
 		name           string
@@ -29,8 +29,8 @@ func TestWitnessVotesOnlyForHolderOncePerTerm(t *testing.T) {
 	}
 }
 
-// The witness acknowledges a log entry only if the follower has stored it too, or if the Raft
-// leader has permission to run without the follower.
+// In a two-node cell, the witness acknowledges a log entry only if the follower has stored it too,
+// or if the witness has allowed the Raft leader to continue alone.
 func TestGrantAcksOnlyReplicatedOrSoloEntries(t *testing.T) {
 	const w, term = "witness/1", 5
 	alone := Grant{Witness: w, Term: term, Alone: true, Acked: 8}
@@ -72,8 +72,8 @@ func TestGrantAcksOnlyReplicatedOrSoloEntries(t *testing.T) {
 	}
 }
 
-// A follower counts as caught up only once it has every entry that the Raft leader committed
-// without it in this term, even across several outages.
+// When its follower goes down twice in one term, a Raft leader remembers the entries that it
+// committed alone the first time, and does not count the follower as caught up without them.
 func TestGrantRemembersAcksForWholeTerm(t *testing.T) {
 	var g Grant
 	g.Begin("witness/1", 5)

@@ -36,8 +36,8 @@ func (r *delayedSlot) Swap(ctx context.Context, version string, value []byte) er
 	return r.slot.Swap(ctx, version, value)
 }
 
-// A node adapts its timeout to a slow witness store during routine reads, so that its first request
-// to continue without its peer succeeds.
+// A node learns from routine reads that the witness store is slow and raises its timeout, so that a
+// later request to continue without the other node succeeds at the first attempt.
 func TestClaimSucceedsAtOnceAfterSlowReads(t *testing.T) {
 	for _, takes := range []time.Duration{3 * time.Second, 9 * time.Second} {
 		t.Run(takes.String(), func(t *testing.T) {

@@ -24,8 +24,8 @@ func raised(t *testing.T, level uint32) *state.State {
 	return s
 }
 
-// A node accepts a state up to its own feature level, and for a higher level tells the operator
-// which release to run.
+// A node refuses to load data that uses features of a newer release, and tells the operator which
+// release to run.
 func TestNodeRefusesStateOfHigherLevel(t *testing.T) {
 	for _, tt := range []struct {
 		state, node uint32
@@ -72,8 +72,8 @@ func TestUndecodableCommandIsNewerOrCorrupt(t *testing.T) {
 	}
 }
 
-// A special test command requires a newer release than this one, so that tests can simulate a
-// command from a future release.
+// The command that tests use to simulate a future release must always require a higher feature
+// level than this release supports.
 func TestProbeLevelExceedsRelease(t *testing.T) {
 	if command.ProbeLevel <= Release {
 		t.Errorf("the probe is of level %d, this release has %d", command.ProbeLevel, Release)
