@@ -76,7 +76,11 @@ func (f *fleet) crashEachTerm(lockDelay time.Duration) {
 	// The replica has led for a while when it first crashes, and all other candidates are waiting.
 	f.failLeadersUntil(r, func() bool {
 		leader := f.ledger.serviceLeader()
-		return leader != nil && leader.link.replica == r && f.allWaitToLead(leader)
+		if leader == nil || leader.link.replica != r {
+			return false
+		}
+		time.Sleep(time.Second) // The previous leader's card is still listed for a moment.
+		return f.allWaitToLead(leader)
 	})
 	close(loop.armed)
 	f.awaitHealthyLeader(r, loop, 1)
