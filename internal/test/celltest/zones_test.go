@@ -132,3 +132,22 @@ func TestZonesMoveNoVoteWithDisks(t *testing.T) {
 		}
 	}, zones.setZone, func(o *chubby.Options) { o.AutoReplace = 10 * time.Second })
 }
+
+// Two new replicas that raise the number of votes per zone are not both ready before they vote.
+func TestReplicasThatRaiseZoneQuotaAreReadyWithVotes(t *testing.T) {
+	t.Parallel()
+	const zones zoneLayout = "abcab"
+	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		cell.Leader()
+		time.Sleep(15 * time.Second) // for the first three to pass their trial
+		added := []int{cell.Add(), cell.Add()}
+		for _, i := range added {
+			if err := cell.Node(i).WaitReady(within(t, time.Minute)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if leader := cell.Leader(); !hasVote(leader, added[0]) && !hasVote(leader, added[1]) {
+			t.Errorf("both are ready without a vote: %v", zones.countVotes(leader))
+		}
+	}, expectThree, zones.setZone)
+}
