@@ -42,8 +42,8 @@ func TestClientDiscoversReplacedMembers(t *testing.T) {
 			if at := where(t, r, c, d); at == "" || len(at) > 1 {
 				t.Errorf("with none of the addresses that were configured: asked %q", at)
 			}
-			// All that is left of the configured list is a stranger, of a newer cell that names
-			// members of its own.
+			// The only configured address that still responds leads to a node of a different, newer
+			// cell, which lists its own members. The client must stay with its original cell.
 			x := newMember(t, net, "old-b", 2, 9)
 			name(x, newMember(t, net, "y", 2, 9), newMember(t, net, "z", 2, 9))
 			time.Sleep(5 * time.Minute)

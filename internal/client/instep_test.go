@@ -34,7 +34,7 @@ func TestKeepAlivesAreAlignedUnlessUrgent(t *testing.T) {
 			return time.Since(start)
 		}
 		var all sync.WaitGroup
-		const calls = 100 // one each 2 ms
+		const calls = 100 // one call every 2 ms
 		for range calls {
 			all.Go(func() {
 				if d := renew(wire.KeepAlive{Sessions: []uint64{7}}, time.Second); d > 60*time.Millisecond {

@@ -50,14 +50,15 @@ func TestReaderKeepsFirstError(t *testing.T) {
 	}
 }
 
-// FuzzReader reads input as the steps say. No step panics, values that were accepted encode to the
-// bytes that were consumed, and values after an error are zero.
+// A Reader never panics on any input, and the values that it accepts encode back to the bytes that
+// it consumed.
 func FuzzReader(f *testing.F) {
 	f.Add([]byte{0, 1, 2, 3, 4, 5, 6}, []byte("a\x01123412345678\x81\x01\x02ab\x01cd"))
 	f.Add([]byte{4, 0}, []byte("\x80\x00a"))
 	f.Fuzz(func(t *testing.T, steps, input []byte) {
 		var r Reader
 		r.Reset(input, errTest)
+		// Each step selects one method of the Reader. After an error, every value must be zero.
 		for _, step := range steps {
 			before, failed := r.Rest(), r.Err() != nil
 			var again []byte

@@ -35,8 +35,8 @@ func TestDurationsFillCumulativeBuckets(t *testing.T) {
 	}
 }
 
-// The event counters report the correct totals for the last hour and the last minute when events
-// arrive at random times.
+// The sliding-window statistics report the correct total for the last hour and maximum for the last
+// minute when events arrive at random times.
 func TestSlidingWindowsMatchEventList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		type event struct {

@@ -40,7 +40,7 @@ func TestLastingStateIsLoggedAtGrowingIntervals(t *testing.T) {
 		}
 		start = start.Add(4 * time.Hour)
 	}
-	// One that is found late has its next time by how long it has lasted.
+	// If a problem is first noticed late, its age determines when it is logged next.
 	if !s.Lasts(start, 25*time.Minute) || s.Lasts(start, 59*time.Minute) || !s.Lasts(start, time.Hour) {
 		t.Error("found after 25 minutes it is told at once, and then after an hour")
 	}
@@ -63,7 +63,8 @@ func TestFlappingStateIsLoggedOncePerMinute(t *testing.T) {
 	if begins != ends || begins < 60 || begins > 60+budgetBurst {
 		t.Errorf("%d begins and %d ends in an hour, want about 60 of each", begins, ends)
 	}
-	// One that stays in the end is told of, though it could not be at first.
+	// The rate limit suppresses the last occurrence at first, but the problem is logged a minute
+	// later because it persists.
 	s.Lasts(start.Add(time.Hour), 0)
 	s.Ends()
 	if s.Lasts(start.Add(time.Hour+time.Second), 0) || !s.Lasts(start.Add(time.Hour+time.Minute), time.Minute) {
@@ -103,8 +104,7 @@ func TestBudgetAllowsOnePerMinutePlusBurst(t *testing.T) {
 	}
 }
 
-// The rate-limited logger drops repeated messages and later logs how many it dropped. Debug
-// messages and messages marked Unlimited are never dropped.
+// The rate-limited logger drops repeated messages and later logs how many it dropped.
 func TestLimitSuppressesRepeatedLogLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out strings.Builder
@@ -135,6 +135,7 @@ func TestLimitSuppressesRepeatedLogLines(t *testing.T) {
 		log.Warn("no stream", "peer", "b")
 		log.Warn("no stream", "peer", "c")
 		want("a minute later", `level=WARN msg="no stream" node=a peer=b suppressed=99`, `level=WARN msg="no stream" node=a peer=c`)
+		// Debug messages and messages marked Unlimited are never dropped.
 		for range 3 {
 			log.Debug("detail")
 			Unlimited(log).Warn("leader")
@@ -144,7 +145,8 @@ func TestLimitSuppressesRepeatedLogLines(t *testing.T) {
 		if Unlimited(plain) != plain {
 			t.Error("a logger without limit is another one")
 		}
-		// A thousand sessions that end at once are ten lines, and their number comes with the next.
+		// When a thousand sessions expire at once, only ten lines are logged. The next line reports
+		// how many were suppressed.
 		for i := range 1000 {
 			log.Warn("session expired", "name", strings.Repeat("x", i))
 		}

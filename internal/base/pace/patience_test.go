@@ -17,7 +17,7 @@ func TestTimeoutFollowsRecentSlowResponses(t *testing.T) {
 			{0, 50 * ms, 200 * ms},
 			{0, 300 * ms, 1200 * ms},
 			{4000 * ms, 100 * ms, 1200 * ms},
-			{500 * ms, 0, 400 * ms}, // the second slowest answer was not lost
+			{500 * ms, 0, 400 * ms}, // the 300 ms response is forgotten, but the 100 ms one counts
 			{0, time.Hour, 2000 * ms},
 			{4500 * ms, 0, 200 * ms},
 			{0, 300 * ms, 1200 * ms},

@@ -23,7 +23,7 @@ type leader struct {
 	asked map[wire.Kind]int
 	found int
 	drop  chan wire.Invalidation
-	lost  error // if not nil, what everybody is told
+	lost  error // if not nil, every request fails with this error
 }
 
 func (l *leader) Stands() bool { return true }
@@ -58,7 +58,8 @@ func (l *leader) count(q wire.Kind) int {
 	return l.asked[q]
 }
 
-// inBubble runs f with a Cache as a member has it.
+// inBubble runs f in a synctest bubble, with a fake Raft leader and a Cache that is configured as
+// on a member.
 func inBubble(t *testing.T, f func(t *testing.T, k *Cache, l *leader)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -83,7 +84,7 @@ func inBubble(t *testing.T, f func(t *testing.T, k *Cache, l *leader)) {
 	})
 }
 
-// fill reads path until it is kept.
+// fill reads path until the cache holds it.
 func fill(t *testing.T, k *Cache, path string) {
 	t.Helper()
 	for range 100 {

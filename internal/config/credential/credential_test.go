@@ -17,8 +17,7 @@ import (
 	"unicode/utf16"
 )
 
-// Secret ignores a trailing newline and refuses a short secret, and NewSecret returns a different
-// secret each time.
+// Reading a secret from a file ignores a trailing newline and refuses a secret that is too short.
 func TestSecretIgnoresNewlineAndRefusesShortFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "secret")
 	secret := NewSecret()
@@ -60,8 +59,8 @@ func certificate(t *testing.T, name string) (cert, key []byte) {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})
 }
 
-// TLS loads the key pair and every CA from PEM files that were saved with a byte-order mark or as
-// UTF-16.
+// The TLS key pair and all CA certificates load correctly from PEM files that were saved with a
+// byte-order mark or as UTF-16.
 func TestTLSReadsPEMInAnyEncoding(t *testing.T) {
 	dir := t.TempDir()
 	cert, key := certificate(t, "n1")

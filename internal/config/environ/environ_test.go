@@ -60,10 +60,10 @@ func TestReadParsesEachVariableType(t *testing.T) {
 		{"X_ADDRS=h:1=h:1", settings{addrs: map[string]string{"h:1": "h:1"}}},
 		{"X_COLOR=BLUE", settings{color: 2}},
 		{"X_PLACE=/a \"b\"", settings{place: "/a \"b\""}},
-		{"X_NAME=\"a\"", settings{name: "\"a\""}}, // a node may have been called so
+		{"X_NAME=\"a\"", settings{name: "\"a\""}}, // an existing node's name may include quotes
 		{"Y_OTHER=1", settings{}},
-		{"X_MINE=1", settings{}}, // among the others
-		// A Service called x, and one called x-web.
+		{"X_MINE=1", settings{}}, // passed to Read below as a name to ignore
+		// Kubernetes sets these variables for Services named x and x-web.
 		{"X_SERVICE_HOST=10.0.0.1", settings{}},
 		{"X_SERVICE_PORT=80", settings{}},
 		{"X_SERVICE_PORT_HTTP_2=80", settings{}},
@@ -81,8 +81,7 @@ func TestReadParsesEachVariableType(t *testing.T) {
 	}
 }
 
-// Read names every unknown or malformed variable and suggests a fix, but does not print the value
-// of an unknown variable.
+// The error for an unknown or malformed environment variable names the variable and suggests a fix.
 func TestReadNamesBadVariableAndFix(t *testing.T) {
 	for _, c := range []struct{ env, text string }{
 		{"X_NAMES=a", "X_NAMES: there is no such setting; is it X_NAME?"},
@@ -112,6 +111,7 @@ func TestReadNamesBadVariableAndFix(t *testing.T) {
 		if !errors.Is(err, fault.ErrBadOptions) || !strings.Contains(err.Error(), c.text) || !strings.Contains(err.Error(), "X_BAD") {
 			t.Errorf("%q: %v, want %q, and X_BAD too", c.env, err, c.text)
 		}
+		// The error must not include the value of an unknown variable, which may be a secret.
 		if err != nil && strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%v: what is not known may be secret", err)
 		}

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// CheckLiteral refuses a value with leftover quotes, a comment, an unexpanded variable or a tilde,
-// and accepts ordinary paths.
+// A setting is refused if its value contains leftover shell syntax, such as quotes, a comment, an
+// unexpanded variable or a tilde.
 func TestCheckLiteralRefusesShellSyntax(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                        "",
@@ -33,7 +33,8 @@ func TestCheckLiteralRefusesShellSyntax(t *testing.T) {
 	}
 }
 
-// NearMiss suggests the intended name for a typo, and nothing for an unrelated name.
+// A mistyped variable name gets the intended name as a suggestion, and an unrelated name gets no
+// suggestion.
 func TestNearMissSuggestsOnlySimilarNames(t *testing.T) {
 	names := []string{"ADDRS", "CELL", "SECRET_FILE", "KEY", "CA", "PEERS", "TIMEOUT"}
 	for typed, want := range map[string]string{

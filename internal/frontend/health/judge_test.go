@@ -100,11 +100,12 @@ func TestReportIgnoresDeposedLeader(t *testing.T) {
 }
 
 // On a new node that does not know the other members yet, the health report says that its view is
-// partial. An operator could otherwise replace the next machine too early.
+// partial.
 func TestNewMemberReportsPartialView(t *testing.T) {
 	r := Judge([]chubby.Probed{{Addr: "web-2:8900", Status: chubby.Status{
 		ID: "web-2", Cell: "orders", CellID: "c0ffee", Role: chubby.RoleNonvoter, LeaderID: "web-0", Term: 7,
 	}}}, View{Self: "web-2", Now: now})
+	// A healthy report could lead an operator to replace the next machine too early.
 	if r.State != Partial {
 		t.Errorf("the page says\n%s", r.Text())
 	}

@@ -42,7 +42,7 @@ func TestInspectReadsDamagedDirectory(t *testing.T) {
 	for name, damage := range map[string]func(b []byte){
 		"one of bolt's two first pages": func(b []byte) { clear(b[:4096]) },
 		"the last command of the log": func(b []byte) {
-			for i := range b[:len(b)-16] { // its page may be there more than once
+			for i := range b[:len(b)-16] { // damage every copy, because the file may repeat the page
 				if bytes.HasPrefix(b[i:], []byte("/n")) && bytes.Contains(b[i:i+16], []byte("11")) {
 					b[i] ^= 1
 				}

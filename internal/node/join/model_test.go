@@ -14,16 +14,16 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// world is one state of three nodes that bootstrap a cell, of which a has the smallest ID. Disks
-// are numbered, and a lost disk is replaced by the next number. Responses can be arbitrarily old: a
-// node decides on what it heard since its last decision. internal/test/robust/fresh searches far
-// more states.
+// world is one state in a model of three nodes that bootstrap a cell. Node a has the smallest ID.
+// Disks are numbered, and a lost disk is replaced by the next number. Responses can be arbitrarily
+// old: a node decides on what it heard since its last decision. The search in
+// internal/test/robust/fresh covers far more states.
 type world struct {
 	at    [3]seat
-	heard [3][3]seat // by whom, of whom; without a disk: silent
-	led   list       // the first list by which most of its disks ran raft: a cell, which may have taken writes
-	again bool       // there is a second one
-	lost  uint8      // disks
+	heard [3][3]seat // heard[i][j] is what node i heard from node j; disk 0 means no response
+	led   list       // the first list that became a cell, which may have accepted writes; see count
+	again bool       // a second list has become a cell
+	lost  uint8      // the number of disks lost so far
 }
 
 // seat is the bootstrap state of one node.
@@ -39,10 +39,11 @@ const (
 	saves stage = iota
 	bound
 	runs
-	joined // taken in by the cell that was founded by the list
+	joined // admitted to the cell that was bootstrapped from the saved list
 )
 
-// list is a founding list: its number, and the disk of each node; all zero for none.
+// list is a list of initial members: its epoch, followed by the disk of each node. The zero value
+// means no list.
 type list [4]uint8
 
 var names = [3]string{"a", "b", "c"}
@@ -86,10 +87,10 @@ func (s seat) answer(i int) Heard {
 	return Heard{FoundAnswer: a}
 }
 
-// judged remembers what the rules said, which they always say again.
+// judged caches the results of Seeker.Judge, which is deterministic.
 var judged = make(map[[5]seat]Step)
 
-// judge has node i judge by the rules that nodes go by.
+// judge returns the next step of node i, as decided by the real bootstrap rules.
 func (w *world) judge(i int) Step {
 	key := [5]seat{w.at[i], w.heard[i][0], w.heard[i][1], w.heard[i][2], {disk: uint8(i)}}
 	step, ok := judged[key]
@@ -108,7 +109,7 @@ func (w *world) judge(i int) Step {
 	return step
 }
 
-// next gives all worlds that one step leads to. Only with faults, disks are lost.
+// next returns all states that are one step away from w. At most faults disks are lost in total.
 func (w world) next(faults uint8) (all []world) {
 	for i := range 3 {
 		if w.lost < faults && w.spare(i) {
@@ -140,7 +141,7 @@ func (w world) next(faults uint8) (all []world) {
 			n.count(me.saved)
 		case Renew:
 			*me = seat{disk: me.disk + 1}
-		case Ask: // the leader removes the old disk, and takes this one in
+		case Ask: // the Raft leader removes the node's old disk from the cell and admits the new disk
 			if id := CellID("c", w.led.founding()); w.led == (list{}) || step.Cell != hex.EncodeToString(id[:]) {
 				continue
 			}
@@ -153,8 +154,8 @@ func (w world) next(faults uint8) (all []world) {
 	return all
 }
 
-// spare reports whether the cell can lose disk i without an operator's help. It cannot if the loss
-// leaves a list to which a quorum is bound without that quorum.
+// spare reports whether node i can lose its disk without an operator having to step in. It cannot
+// if a quorum has committed to a list of initial members and the loss would break that quorum.
 func (w *world) spare(i int) bool {
 	for _, s := range w.at {
 		here, left := 0, 0
@@ -173,7 +174,7 @@ func (w *world) spare(i int) bool {
 	return true
 }
 
-// count records l as a cell if a quorum of its disks runs raft with it.
+// count records l as a cell if a quorum of the disks in l is running Raft with that list.
 func (w *world) count(l list) {
 	have := 0
 	for i, s := range w.at {
@@ -191,14 +192,15 @@ func (w *world) count(l list) {
 }
 
 // Three nodes never bootstrap two cells and can always end up in one, for any order of responses
-// and the loss of any one disk. The test explores all reachable states with the real rules.
+// and the loss of any one disk.
 func TestBootstrapModelYieldsExactlyOneCell(t *testing.T) {
 	for _, faults := range []uint8{0, 1} {
 		first := world{at: [3]seat{{disk: 1}, {disk: 1}, {disk: 1}}}
 		number := map[world]int{first: 0}
 		worlds := []world{first}
-		from := [][]int{nil} // the worlds that lead to each
+		from := [][]int{nil} // the predecessors of each state, as indexes into worlds
 		var good []int
+		// Explore all reachable states, using the real bootstrap rules.
 		for at := 0; at < len(worlds); at++ {
 			w := worlds[at]
 			if w.again {

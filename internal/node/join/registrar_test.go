@@ -23,11 +23,11 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// testNetwork is a network of registrars in memory: each is at "id:1".
+// testNetwork is an in-memory network of Registrars. Each node's address is "<id>:1".
 type testNetwork struct {
 	mu      sync.Mutex
 	nodes   map[string]*node // by address
-	unnamed error            // why names cannot be looked up
+	unnamed error            // if not nil, DNS lookups fail with this error
 	lookups int
 }
 
@@ -42,17 +42,17 @@ type node struct {
 	list   storage.Founding
 	held   storage.Founding
 	bound  bool
-	drawn  int // incarnations
+	drawn  int // how many times Renew has given the node a new identity
 	cellID wire.CellID
 	conf   []raft.Server
 	lead   raft.ServerID
 	heard  time.Time
 	left   bool
 	asked  []wire.MemberCall
-	says   func(*wire.MemberCall) (*wire.MemberAnswer, error) // of a leader
+	says   func(*wire.MemberCall) (*wire.MemberAnswer, error) // the node's response as Raft leader
 }
 
-// open makes a node whose life ends with the test.
+// open adds a node to the network. The node is stopped when the test ends.
 func (w *testNetwork) open(t *testing.T, c Config) *node {
 	t.Helper()
 	n := &node{town: w, addr: c.ID + ":1", id: storage.Identity{ID: c.ID, Cell: "c", Incarnation: "x"}}
@@ -234,7 +234,8 @@ func (n *node) Serve(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswe
 	return a, true, err
 }
 
-// AskOnce notes what the cell leader is asked, and answers as that.
+// AskOnce records a membership request and responds as the Raft leader would, using n.says. Without
+// n.says, it returns ErrNoLeader.
 func (n *node) AskOnce(_ context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -245,7 +246,7 @@ func (n *node) AskOnce(_ context.Context, q *wire.MemberCall) (*wire.MemberAnswe
 	return n.says(q)
 }
 
-// ops gives what the node was asked, and forgets it.
+// ops returns the operations of the recorded membership requests, and clears the record.
 func (n *node) ops() (ops []wire.MemberOp) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -309,12 +310,12 @@ func TestPeersBootstrapOneCellWhenAllAreUp(t *testing.T) {
 	})
 }
 
-// A node whose addresses lead to two cells joins neither and names both, and joins the remaining
-// cell when the other is gone.
+// A new node whose addresses lead to two cells waits until only one of the cells is left, and then
+// joins that cell.
 func TestJoinRefusesTwoCells(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)
-		for _, id := range []string{"a", "b"} { // each alone
+		for _, id := range []string{"a", "b"} { // each node bootstraps its own cell
 			n := w.open(t, Config{ID: id})
 			if err := n.Enter(); err != nil {
 				t.Fatal(err)
@@ -346,7 +347,6 @@ func TestJoinRefusesTwoCells(t *testing.T) {
 }
 
 // When one of a cell's original nodes restarts with an empty disk, it asks to join the cell again.
-// If the Raft leader makes the node wait, the node reports the leader's reason.
 func TestNodeWithNewDiskAsksForAdmission(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)
@@ -363,6 +363,7 @@ func TestNodeWithNewDiskAsksForAdmission(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
+		// The Raft leader makes the node wait, so the node must report the leader's reason.
 		if err := n.Obstacle(); err == nil || !strings.Contains(err.Error(), "4 of 5 minutes") || n.isRunning() {
 			t.Errorf("%v, runs: %v", err, n.isRunning())
 		}
@@ -421,7 +422,7 @@ func TestNodeLeavesOnlyWhenLeaderSaysRemoved(t *testing.T) {
 			return n.left
 		}
 		n.mu.Lock()
-		n.conf = n.conf[:1] // by its own log it is no member
+		n.conf = n.conf[:1] // remove n from the member list in its own log
 		n.mu.Unlock()
 		time.Sleep(time.Minute)
 		if left() || n.Identity().Removed {
@@ -439,8 +440,8 @@ func TestNodeLeavesOnlyWhenLeaderSaysRemoved(t *testing.T) {
 	})
 }
 
-// A member refuses Raft traffic from nodes outside its cell. The exception is vote requests, which
-// it accepts while the cell has no Raft leader.
+// A member refuses Raft traffic from nodes outside its cell, except for vote requests while the
+// cell has no Raft leader.
 func TestAuthorizeLimitsNonMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, _ := inCell(t, new(testNetwork), raft.Voter, false)
@@ -476,7 +477,7 @@ func TestAuthorizeLimitsNonMembers(t *testing.T) {
 }
 
 // When a node knows several addresses for another member, it tries the address from the Peers
-// option first. When any member will do, it tries the Raft leader first.
+// option first.
 func TestPeerAddressesAreOrderedBySource(t *testing.T) {
 	n := new(testNetwork).open(t, Config{ID: "n", Peers: map[string]string{"n": "n:1", "a": "a:1"}, Join: []string{"j:1", "a:1"}})
 	n.setNamedMembers([]raft.Server{{ID: "a.x", Address: "a:3"}})
@@ -485,6 +486,7 @@ func TestPeerAddressesAreOrderedBySource(t *testing.T) {
 	}
 	n.conf = []raft.Server{{ID: "b.x", Address: "b:1"}, {ID: "a.x", Address: "a:2"}, {ID: "n.x", Address: "n:1"}}
 	n.lead = "a.x"
+	// When any member will do, the node tries the Raft leader first.
 	if got := n.memberAddrs(); got[0] != "a:1" || !slices.Contains(got, "b:1") || slices.Contains(got, "n:1") {
 		t.Errorf("members may be at %v", got)
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/chubbygo/chubby/internal/node/leadership"
 )
 
-// The DNS resolver runs one lookup at a time, stops waiting at the caller's timeout, and keeps an
-// address for a while after it disappears from DNS.
+// The DNS resolver does not let a slow lookup block its caller, and remembers an address for a
+// while after it disappears from DNS.
 func TestResolverBoundsWaitsAndKeepsAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
@@ -43,6 +43,7 @@ func TestResolverBoundsWaitsAndKeepsAddresses(t *testing.T) {
 				t.Errorf("it waits for %v", took)
 			}
 		}
+		// Only one lookup runs at a time, so the three calls must have shared it.
 		if want("not responded yet", "all:1"); asked.Load() != 1 || g.lookupError("all:1") == nil {
 			t.Errorf("%d questions", asked.Load())
 		}

@@ -8,10 +8,11 @@ import (
 	"github.com/chubbygo/chubby/internal/node/leadership"
 )
 
-// A node without a disk normally starts on probation, in case it is in a crash loop. The node skips
-// probation only if its process started before the cell was created.
+// A node without a disk skips its probation period, which guards against crash loops, only if its
+// process is older than the cell.
 func TestOnlyProcessOlderThanCellSkipsTrial(t *testing.T) {
-	for cellAge, wantTrial := range map[uint64]bool{0: false, 500: false, 600: true, 2000: true} { // in milliseconds
+	// cellAge is in milliseconds.
+	for cellAge, wantTrial := range map[uint64]bool{0: false, 500: false, 600: true, 2000: true} {
 		synctest.Test(t, func(t *testing.T) {
 			trial := newTrial(Config{Settings: leadership.Settings{Diskless: true, AutoReplace: 30 * time.Second}})
 			time.Sleep(500 * time.Millisecond)

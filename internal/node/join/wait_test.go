@@ -24,8 +24,8 @@ func TestOnlyNodesBeyondSevenAwaitFounders(t *testing.T) {
 	}
 }
 
-// While other nodes are creating the cell, a waiting node stops waiting as soon as one of them
-// reports a Raft leader, disappears or is replaced. If nothing changes, the wait times out.
+// A node that waits for other nodes to bootstrap the cell stops waiting early if one of them
+// reports a Raft leader, disappears or is replaced.
 func TestAwaitFoundersReturns(t *testing.T) {
 	const soon = founderProbeInterval
 	for _, c := range []struct {

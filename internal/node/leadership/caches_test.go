@@ -102,10 +102,11 @@ func TestNoCacheGrantDuringHandover(t *testing.T) {
 			early := make(chan *wire.CacheAnswer)
 			lead.late.Store(int64(20 * time.Millisecond))
 			go func() { early <- ask(t, term, "m1.x", wire.KindCacheFill, wire.CacheCall{Path: "/g"}) }()
-			time.Sleep(30 * time.Millisecond) // a read lease is there, and the answer is not
+			time.Sleep(30 * time.Millisecond) // the leader has its read lease, but has not responded yet
 			term.readLeasesSuspended.Store(true)
 			if stays {
-				time.AfterFunc(time.Millisecond, func() { // all is dropped
+				// The member confirms that it has emptied its cache.
+				time.AfterFunc(time.Millisecond, func() {
 					_, _ = term.CacheLocally(t.Context(), "m1.x", wire.KindCachePoll, &wire.CacheCall{Term: held.Term, Lease: held.Lease, Dropped: 100})
 				})
 				if !term.caches.flushMemberCaches(t.Context()) {
@@ -132,7 +133,8 @@ func TestMemberCachingNeedsReadLease(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, b *bench, lead *testNode, term *Term) {
 		for _, s := range b.nodes {
 			if s != lead {
-				if _, err := s.ReadLease.Vote(t.Context()); err != nil { // it is never decided
+				// A vote that stays pending keeps the voter from granting a read lease.
+				if _, err := s.ReadLease.Vote(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -146,13 +148,14 @@ func TestMemberCachingNeedsReadLease(t *testing.T) {
 }
 
 // When a member asks to cache a key, the Raft leader returns a log index no older than the last
-// write. The member must catch up to that index, so it cannot cache a stale value.
+// write.
 func TestFillIndexCoversRegistration(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		for range 10 {
 			if _, err := lead.do(&command.Command{Kind: command.KindSet, Path: "/f"}); err != nil {
 				t.Fatal(err)
 			}
+			// The member must catch up to the returned index, so it cannot cache a stale value.
 			if a, applied := keeps(t, term, "m1.x"), lead.root.Load().Index(); a.Index < applied {
 				t.Errorf("the index is %d, and %d was applied", a.Index, applied)
 			}

@@ -15,7 +15,7 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// announceOf asks a Term whether server is a member, as that server would.
+// announceOf asks a Term whether server is a member, as that server would. d is the timeout.
 func announceOf(term *Term, server raft.ServerID, d time.Duration) (*wire.MemberAnswer, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()

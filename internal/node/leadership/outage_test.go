@@ -7,7 +7,8 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// confirmIn runs a confirm round in which the other voters respond after d.
+// confirmIn makes the Raft leader confirm its leadership with a quorum, and delays the other
+// voters' responses by d.
 func (s *testNode) confirmIn(t *testing.T, d time.Duration) {
 	t.Helper()
 	s.late.Store(int64(d))
@@ -19,14 +20,14 @@ func (s *testNode) confirmIn(t *testing.T, d time.Duration) {
 	time.Sleep(leaseTick)
 }
 
-// When the Raft leader repeatedly loses its quorum for half a second, it does not count that time
-// against a short session lease, which the outages would use up. It does count that time against a
-// long lease.
+// When the Raft leader repeatedly loses its quorum for half a second, it counts that time against
+// long session leases, but not against short ones.
 func TestRepeatedOutagesCountOnlyForLongLeases(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, _ *bench, n *testNode) {
 		const outage, outages = 500 * time.Millisecond, 6
 		term := n.term.Load()
-		for range 4 { // The leader gets used to slow rounds.
+		// Let the leader adapt to slow quorum checks.
+		for range 4 {
 			n.confirmIn(t, outage)
 		}
 		short, long := n.session(1500*time.Millisecond, false), n.session(sessionLease, false)
@@ -37,6 +38,7 @@ func TestRepeatedOutagesCountOnlyForLongLeases(t *testing.T) {
 		}
 		n.confirmIn(t, 0)
 		passed := time.Since(began)
+		// If the outages counted, they would have used up the short lease.
 		if !n.lives(short) {
 			t.Fatal("the outages have used up the short lease")
 		}
@@ -77,11 +79,14 @@ func TestSteadilySlowRoundsCountForShortLeases(t *testing.T) {
 func TestOutageAtEndOfLeaseLeavesTimeToRenew(t *testing.T) {
 	for phase := time.Duration(0); phase < auditInterval; phase += auditInterval / 4 {
 		inCell(t, 3, func(t *testing.T, _ *bench, n *testNode) {
-			time.Sleep(phase) // The rounds of the audit must not be needed.
+			// Vary the start relative to the leader's periodic audit of the members' states. The
+			// result must not depend on the quorum checks that the audit happens to make.
+			time.Sleep(phase)
 			id := n.session(time.Second, false)
 			time.Sleep(time.Second / 3)
 			end := time.Now().Add(leaseWithMargin(time.Second) - time.Second/3 + 2*leaseTick)
-			for time.Now().Before(end) { // Each question is answered when the outage ends.
+			// Simulate the outage: the voters respond to each call only when the outage ends.
+			for time.Now().Before(end) {
 				n.late.Store(int64(time.Until(end)))
 				time.Sleep(5 * time.Millisecond)
 			}

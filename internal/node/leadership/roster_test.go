@@ -7,11 +7,12 @@ import (
 	"github.com/chubbygo/chubby/internal/node/votes"
 )
 
-// The Raft leader measures how long a member has been up or down in health checks performed, not in
-// clock time. Otherwise a pause of the leader could make members look dead.
+// The Raft leader measures how long a member has been up or down by counting health checks, so its
+// own pauses cannot make members look dead.
 func TestLivenessCountsChecksNotClockTime(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
-		term := New(lead.Node, lead.Raft.CurrentTerm()) // It makes no checks by itself.
+		// This Term is never begun, so it runs only the checks that the test asks for.
+		term := New(lead.Node, lead.Raft.CurrentTerm())
 		defer term.End()
 		want := func(when string, majority bool, lasts time.Duration) {
 			t.Helper()

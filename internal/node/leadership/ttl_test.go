@@ -10,11 +10,11 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// Every key with a TTL expires eventually, and never before its TTL has passed in real time. The
-// test simulates successive Raft leaders with clocks up to 1% off, whose commands are delayed, lost
-// or repeated while keys are created and deleted.
+// Every key with a TTL expires eventually, and never before its TTL has passed in real time.
 func TestKeysNeverExpireBeforeTheirTTL(t *testing.T) {
 	ended, late := 0, time.Duration(0)
+	// Each seed simulates successive Raft leaders with clocks up to 1% off, whose commands are
+	// delayed, lost or repeated while keys are created and deleted.
 	for seed := range uint64(30) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		m := state.NewMachine(state.New("c", 1))
@@ -48,8 +48,8 @@ func TestKeysNeverExpireBeforeTheirTTL(t *testing.T) {
 		root := apply(&command.Command{Kind: command.KindRaiseLevel, Term: term, Level: 4})
 		var leader *cellClock
 		var mono func() time.Duration
-		var under *command.Command // on its way into the log
-		var late *command.Command  // of the last leader
+		var under *command.Command // the current leader's command, not applied yet
+		var late *command.Command  // a delayed command of the previous leader
 		var sent []*command.Command
 		elect := func() {
 			rate, start := 0.99+0.02*random.Float64(), real
@@ -62,7 +62,7 @@ func TestKeysNeverExpireBeforeTheirTTL(t *testing.T) {
 			real += time.Duration(random.ExpFloat64() * float64(time.Second) * float64(1+19*random.IntN(2)))
 			path := fmt.Sprint("/", random.IntN(8))
 			n := random.IntN(40)
-			if random.IntN(4) == 0 && seed%2 == 0 { // in half of the cells leaders come and go
+			if random.IntN(4) == 0 && seed%2 == 0 { // half of the seeds get frequent leader changes
 				n = 10
 			}
 			switch {
@@ -75,7 +75,7 @@ func TestKeysNeverExpireBeforeTheirTTL(t *testing.T) {
 			case n < 10:
 				root = apply(&command.Command{Kind: command.KindDelete, Path: path})
 			case n == 10:
-				if late != nil { // it was in a queue for a whole term
+				if late != nil { // this command was delayed for a whole term
 					root = apply(late)
 				}
 				if late = under; under != nil && random.IntN(2) == 0 {
@@ -100,7 +100,7 @@ func TestKeysNeverExpireBeforeTheirTTL(t *testing.T) {
 				}
 			}
 		}
-		// The last leader stays.
+		// The last leader stays long enough for all remaining keys to expire.
 		for end := real + 10*time.Minute; real < end; real += ttlCheckInterval {
 			if c := leader.nextCommand(root, mono()); c != nil {
 				c.Term = term
@@ -117,8 +117,8 @@ func TestKeysNeverExpireBeforeTheirTTL(t *testing.T) {
 	t.Logf("%d files ended, the last one %v late", ended, late)
 }
 
-// The Raft leader needs few log entries to track key TTLs: none if no key has a TTL, and about one
-// a minute for a key with a long TTL. It still expires 3,000 short-lived keys on time.
+// The Raft leader writes few log entries to track TTLs: none if no key has a TTL, and about one a
+// minute for a long-lived key.
 func TestTTLExpiryWritesFewLogEntries(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		must := func(c *command.Command) {
@@ -142,6 +142,7 @@ func TestTTLExpiryWritesFewLogEntries(t *testing.T) {
 		if wrote := entries(3 * time.Minute); wrote < 2 || wrote > 4 {
 			t.Errorf("%d entries in three minutes for a file of ten", wrote)
 		}
+		// Many short-lived keys must still expire on time.
 		const files = 3000
 		for i := range files {
 			must(&command.Command{Kind: command.KindCreateFor, Path: fmt.Sprint("/f/", i), TTL: command.TTLMin})
