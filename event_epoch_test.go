@@ -37,8 +37,8 @@ func (c replaceableCell) waitReady() {
 	}
 }
 
-// replace restarts all replicas empty, so that revisions begin again. Remote clients cannot reach
-// the new cell until Heal.
+// replace restarts all replicas without their data, so that they bootstrap a new cell whose
+// revisions start over. Remote clients cannot reach the new cell until Heal.
 func (c replaceableCell) replace() {
 	for i := range 3 {
 		c.CutClients(i)
@@ -106,7 +106,7 @@ func TestSlowWatchDropsEventsOfOldCell(t *testing.T) {
 			cell.set("/config", "old")
 		}
 		time.Sleep(time.Second)
-		if _, err, _ := next(); err != nil { // receives all events, and yields the first
+		if _, err, _ := next(); err != nil { // the watch fetches all events and yields the first
 			t.Fatal(err)
 		}
 		cell.replace()

@@ -10,8 +10,9 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// With Rejoin, a running program can find itself in a new, empty cell. So the leader creates the keys
-// at the start of each term, and not once in main. The epoch tells any replica that its cell is new.
+// With Rejoin, a running program can find itself in a new, empty cell. The leader therefore creates
+// its keys at the start of each term, instead of once in main. A change of epoch tells any replica
+// that its cell is new.
 func ExampleOptions_rejoin() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -38,7 +39,7 @@ func ExampleOptions_rejoin() {
 		default:
 			return fmt.Errorf("%w: %w", chubby.ErrStepDown, err) // the next term tries again
 		}
-		return nil // a real leader works here until ctx ends
+		return nil // a real leader works here until ctx is cancelled
 	}
 	for range 2 { // two terms in one cell
 		if err := node.RunLeader(ctx, "/orders/leader", nil, lead); err != nil {

@@ -17,10 +17,12 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// These tests check the steps of the holder's argument against a real member. Each has its own
-// session.Set, so that the test decides when the keeper starts.
+// These tests check the steps of the safety argument in internal/session/holder/argument.go against
+// a real member. Most create their own session.Set, so that the test decides when the keeper (the
+// goroutine that renews leases) starts.
 
-// newSessionSet returns a Set on the cell to, whose keeper does not run yet.
+// newSessionSet returns a Set that opens its sessions in the given cell. The Set renews no leases
+// until the caller starts RunKeeper.
 func newSessionSet(n *Node, to cell.Cell, listener session.Listener) *session.Set {
 	return session.NewSet(session.Config{
 		Cell: to, Calls: new(pace.Calls), Principal: n.principal, Listener: listener,
@@ -77,7 +79,7 @@ func TestLeaseCountsFromSending(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(5 * time.Second)
-		n.cell.TryGo(set.RunKeeper) // It sends a KeepAlive at once.
+		n.cell.TryGo(set.RunKeeper) // The keeper sends a KeepAlive immediately.
 		time.Sleep(delay + time.Millisecond)
 		if got, want := l.Remaining(), s.Lease()-delay-time.Millisecond; got != want {
 			t.Errorf("the lock has %v left, want %v", got, want)
@@ -91,7 +93,9 @@ func TestGrantWaitsForSession(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		set := newSessionSet(n, n.cell, endListener(nil))
 		s, request := mustDefaultSession(t, set), session.LockRequest{Path: "/l", Mode: Exclusive}
-		time.Sleep(s.Lease()) // The Raft leader's count has not ended yet, so the cell still grants locks.
+		// Let the lease run out locally. The Raft leader waits longer before it expires the
+		// session, so the cell still grants the lock.
+		time.Sleep(s.Lease())
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		if _, _, err := s.Acquire(ctx, request); !errors.Is(err, context.DeadlineExceeded) {
@@ -132,7 +136,7 @@ func TestLostSessionEndsHereFirst(t *testing.T) {
 		set := newSessionSet(n, partingCell{n.cell, func(id SessionID) { closed <- id }}, cacheDropped)
 		lost := mustDefaultSession(t, set)
 		clock.Jump(n.terms.lease + n.terms.grace)
-		go lost.State() // It notices the expiry, and blocks in the listener.
+		go lost.State() // State notices the expiry and blocks in the listener.
 		<-lost.Done()
 		opened := make(chan *session.Session)
 		go func() {

@@ -18,8 +18,8 @@ import (
 	"github.com/chubbygo/chubby/chubbyhttp"
 )
 
-// BenchmarkSwitchover passes the leadership from replica to replica, while callers keep sending
-// HTTP requests to all three. Each request makes a fenced write, and none may fail.
+// BenchmarkSwitchover measures how long Switchover takes to move the leadership while callers keep
+// sending HTTP requests to all three replicas.
 func BenchmarkSwitchover(b *testing.B) {
 	for _, disks := range []bool{true, false} {
 		for _, callers := range []int{0, 8} {
@@ -77,6 +77,7 @@ func benchSwitchover(b *testing.B, callers int, nodes []*chubby.Node) {
 			client := &http.Client{Transport: new(http.Transport)}
 			defer client.CloseIdleConnections()
 			for !over.Load() {
+				// Each request makes a write guarded by the fencing token, and no request may fail.
 				r, err := client.Post(urls[caller%len(urls)], "", strings.NewReader("order"))
 				if err != nil {
 					b.Error(err)

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// When a user changes a directory's permissions, the keys inside that were created before access
-// control was turned on get the new permissions too. Newer keys change only with -r.
+// Changing a directory's permissions without -r affects only those keys inside it that were created
+// before access control was turned on.
 func TestACLOfDirectoryAppliesToOlderKeys(t *testing.T) {
 	useCell(t)
 	runScript(t, []scriptLine{
@@ -17,7 +17,7 @@ func TestACLOfDirectoryAppliesToOlderKeys(t *testing.T) {
 	})
 	for _, c := range []struct {
 		dir, kept string
-		code      int // of a write below dir, after dir alone was closed
+		code      int // exit code of a write below dir, after only dir itself was restricted
 	}{
 		{"/old", "1 of 37 entries below /old keep lists of their own; to change them too, add -r", 5},
 		{"/young", "36 of 36 entries below /young keep", 0},
@@ -42,7 +42,7 @@ func TestACLOfDirectoryAppliesToOlderKeys(t *testing.T) {
 			{"set " + dir + "/sub/file 3", 5, ""},
 			{"acl " + dir + "/sub/own --json", 0, `"read":"dev","write":"ops"`},
 
-			// The caller gives the right to list the tree away, and takes it back.
+			// The caller gives up its permission to list the tree, and then takes it back.
 			{"acl -r " + dir + " --read ops", 0, ""},
 			{"get " + dir + "/sub/own", 5, ""},
 			{"acl -r " + dir + " --write dev", 5, "1 other entries have the new lists"},

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Every command has a help text and examples, and its examples parse.
+// Every chubby subcommand has a help text and examples that parse as valid command lines.
 func TestEveryCommandHasHelpAndValidExamples(t *testing.T) {
 	seen := make(map[string]bool)
 	for _, k := range allCommands() {
@@ -37,8 +37,8 @@ func TestEveryCommandHasHelpAndValidExamples(t *testing.T) {
 	}
 }
 
-// words takes a line apart as a shell does, as far as the examples go: up to a redirection, a pipe
-// or the next command.
+// words splits a line into words as a shell does, well enough for the help examples. It stops at a
+// redirection, a pipe or the next command.
 func words(t *testing.T, line string) (list []string) {
 	var word strings.Builder
 	var quote rune

@@ -19,8 +19,8 @@ import (
 // that they suggest.
 type ward struct {
 	t     *testing.T
-	dir   string   // of all that there is
-	env   []string // that of the shell
+	dir   string   // holds the data directories, logs and the chubby binary
+	env   []string // the environment of the shell and the nodes
 	addrs map[string]string
 	nodes map[string]*exec.Cmd
 }
@@ -30,9 +30,10 @@ func newWard(t *testing.T, ids ...string) *ward {
 	if testing.Short() || runtime.GOOS == "windows" {
 		t.Skip("it starts processes, and types commands into a shell")
 	}
-	t.Parallel() // nodes wait for each other most of the time
+	t.Parallel() // the test mostly waits for the nodes
 	w := &ward{t: t, dir: t.TempDir(), addrs: make(map[string]string), nodes: make(map[string]*exec.Cmd)}
-	self, err := os.Executable() // by this name it is the command: see TestMain
+	// Under the name "chubby", the test binary acts as the command: see TestMain.
+	self, err := os.Executable()
 	if err := errors.Join(err, os.Mkdir(filepath.Join(w.dir, "bin"), 0o700), os.Symlink(self, filepath.Join(w.dir, "bin", "chubby"))); err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +76,7 @@ func (w *ward) start(ids ...string) {
 	}
 }
 
-// end ends a node's process, and waits for that.
+// end sends a signal to a node's process and waits for it to exit.
 func (w *ward) end(id string, how os.Signal) {
 	w.t.Helper()
 	cmd := w.nodes[id]
@@ -83,10 +84,10 @@ func (w *ward) end(id string, how os.Signal) {
 	if err := cmd.Process.Signal(how); err != nil {
 		w.t.Errorf("%s ended before: %v", id, err)
 	}
-	_ = cmd.Wait() // it was killed
+	_ = cmd.Wait() // an error is expected after a signal
 }
 
-// lose takes machines away, with their disks.
+// lose kills the given nodes and deletes their data directories.
 func (w *ward) lose(ids ...string) {
 	w.t.Helper()
 	for _, id := range ids {
@@ -97,7 +98,7 @@ func (w *ward) lose(ids ...string) {
 	}
 }
 
-// types has a shell do what a person types.
+// types runs a command line in a shell, as an operator would, and returns the combined output.
 func (w *ward) types(line string) (string, error) {
 	ctx, cancel := context.WithTimeout(w.t.Context(), 2*time.Minute)
 	defer cancel()
@@ -108,7 +109,7 @@ func (w *ward) types(line string) (string, error) {
 	return string(out), err
 }
 
-// must is types, for what has to work.
+// must is like types, but fails the test if the command fails.
 func (w *ward) must(line string) string {
 	w.t.Helper()
 	out, err := w.types(line)
@@ -118,14 +119,14 @@ func (w *ward) must(line string) string {
 	return out
 }
 
-// sees looks at the cell until the page has all parts.
+// sees polls chubby status until its output contains all parts, and returns that output.
 func (w *ward) sees(parts ...string) string {
 	w.t.Helper()
 	var out []byte
 	for start := time.Now(); time.Since(start) < 2*time.Minute; time.Sleep(100 * time.Millisecond) {
 		cmd := exec.Command("sh", "-c", "chubby status")
 		cmd.Env = w.env
-		out, _ = cmd.Output() // the code says that it is unhealthy
+		out, _ = cmd.Output() // status exits with an error while the cell is unhealthy
 		all := true
 		for _, p := range parts {
 			all = all && bytes.Contains(out, []byte(p))
@@ -139,7 +140,7 @@ func (w *ward) sees(parts ...string) string {
 	return ""
 }
 
-// fail ends the test with what the nodes have said.
+// fail prints the end of each node's log and stops the test.
 func (w *ward) fail(why string) {
 	w.t.Helper()
 	logs, _ := filepath.Glob(filepath.Join(w.dir, "*.log"))
@@ -150,7 +151,7 @@ func (w *ward) fail(why string) {
 	w.t.Fatal(why)
 }
 
-// commands are the lines of a text that are to be typed.
+// commandsIn returns the commands that a text suggests, which are its indented lines.
 func commandsIn(text string) (list []string) {
 	for line := range strings.Lines(text) {
 		if strings.HasPrefix(line, "       ") {
@@ -210,14 +211,16 @@ func TestSuggestedCommandsRecoverFromQuorumLoss(t *testing.T) {
 	if err == nil || len(cures) != 1 || !strings.Contains(advice, "stop web-0") {
 		w.fail("the doctor has another cure")
 	}
-	w.end("web-0", syscall.SIGTERM) // os.Interrupt is ignored by all children of a script's background job
+	// Use SIGTERM, because all children of a script's background job ignore os.Interrupt.
+	w.end("web-0", syscall.SIGTERM)
 	steps := commandsIn(w.must(cures[0]))
 	w.start("web-0")
 	if len(steps) != 2 {
 		w.fail("there are other steps")
 	}
 	w.sees("1 voter answers", "\ncell leader ")
-	if page, _ := w.types(steps[0]); !strings.Contains(page, " start the nodes at "+w.addrs["web-1"]) { // the addresses that are known are three
+	// The output must advise starting the other nodes, because three addresses are configured.
+	if page, _ := w.types(steps[0]); !strings.Contains(page, " start the nodes at "+w.addrs["web-1"]) {
 		t.Errorf("nobody says what comes next:\n%s", page)
 	}
 	w.start("web-1", "web-2")

@@ -32,14 +32,16 @@ func TestConnectionErrorNamesWrongSetting(t *testing.T) {
 	named, secured := open(chubby.Options{Cell: "orders"}), open(chubby.Options{Secret: []byte(secret)})
 	for _, c := range []struct {
 		args, says string
-		cure       string // flags that do what the error says
+		cure       string // flags that follow the error's advice
 	}{
 		{"--addrs " + named, "--cell or CHUBBY_CELL", "--cell orders"},
 		{"--addrs " + secured, "give the secret with --secret-file", "--secret-file " + file},
 		{"--addrs " + secured + " --secret-file " + otherFile, "which secret is used", "--secret-file " + file},
-		{"--addrs " + named + " --cell orders --secret-file " + file, "no secret and no certificates", ""}, // to leave out a flag
+		// This fix is to omit a flag, so there are no flags to add.
+		{"--addrs " + named + " --cell orders --secret-file " + file, "no secret and no certificates", ""},
 	} {
-		// Who hangs up may only be starting, so the command tries for as long as it may.
+		// A node that closes the connection may just be starting, so the command retries until its
+		// timeout. Start with a short timeout, and double it until the expected error appears.
 		var errs string
 		for timeout := 100 * time.Millisecond; !strings.Contains(errs, c.says); timeout *= 2 {
 			var code int

@@ -9,7 +9,7 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// cell gives the address of a cell of one, on a port of its own.
+// cell opens a single-node cell on a free port and returns its address.
 func cell(t *testing.T) string {
 	t.Helper()
 	node, err := chubby.Open(chubby.Options{Listen: "127.0.0.1:0"})
@@ -69,7 +69,8 @@ func TestFileCommandsGiveExpectedOutputAndCode(t *testing.T) {
 		{args: "get /paid/2", code: 1, errs: "not found"},
 		{args: "set / x", code: 2, errs: "root"},
 		{args: "rm /a", code: 1, errs: "chubby rm -r /a"},
-		{args: "rm -r /a/", code: 2, errs: "as if a name were empty"}, // rm -r "/a/$job", and $job is empty
+		// The next case is what rm -r "/a/$job" runs when $job is empty.
+		{args: "rm -r /a/", code: 2, errs: "as if a name were empty"},
 		{args: "ls /a/", out: anything},
 		{args: "rm -r /a"},
 		{args: "stat /a", code: 1, errs: "not found"},
@@ -111,8 +112,8 @@ func TestSetWithTTLWhileHeld(t *testing.T) {
 	}
 }
 
-// clean escapes control characters, so that a user-chosen name cannot move the cursor or break a
-// line.
+// The command escapes control characters in its output, so that a user-chosen name cannot move the
+// cursor or break a line.
 func TestCleanEscapesControlCharacters(t *testing.T) {
 	for in, want := range map[string]string{
 		"/a b/ö": "/a b/ö", "a\x1b[2Jb\nc": `a\x1b[2Jb\nc`, "\xff": `\xff`, "\u202e": `\u202e`,
@@ -123,7 +124,7 @@ func TestCleanEscapesControlCharacters(t *testing.T) {
 	}
 }
 
-// fullDisk takes nothing.
+// fullDisk is a writer that always fails with ENOSPC.
 type fullDisk struct{}
 
 func (fullDisk) Write([]byte) (int, error) { return 0, syscall.ENOSPC }

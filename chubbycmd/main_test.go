@@ -46,7 +46,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// heartbeat writes to file 3 who it is, for as long as it can: it does not end when told.
+// heartbeat writes its lock generation, process ID and parent's ID to file descriptor 3 every
+// millisecond. It ignores SIGTERM, and exits when a write fails.
 func heartbeat() {
 	signal.Ignore(syscall.SIGTERM)
 	out := os.NewFile(3, "out")

@@ -32,7 +32,7 @@ func TestLockedProgramsNeverOverlap(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts many processes")
 	}
-	t.Parallel() // leases run out most of the time
+	t.Parallel() // the test mostly waits for leases to expire
 	node, err := chubby.Open(chubby.Options{Listen: "127.0.0.1:0"})
 	if err != nil {
 		t.Fatal(err)
@@ -42,7 +42,8 @@ func TestLockedProgramsNeverOverlap(t *testing.T) {
 		t.Fatal(err)
 	}
 	addr := node.Status().Members[0].Addr
-	var wg sync.WaitGroup // all at once, however few processors there are: they wait most of the time
+	// The subtests mostly wait, so run them all at once, however few processors there are.
+	var wg sync.WaitGroup
 	defer wg.Wait()
 	for what, do := range map[string]func(h *holder, w writer) (undo func()){
 		"cut off": func(h *holder, _ writer) func() { h.line.cut(); return h.line.heal },
@@ -64,7 +65,8 @@ func TestLockedProgramsNeverOverlap(t *testing.T) {
 				for range *rounds {
 					w := g.next(0)
 					h := g.holderOf(w)
-					for ; h == nil; h = g.holderOf(w) { // it has ended by itself, as on a machine that is very busy
+					// On a very busy machine, the holder may already have exited by itself.
+					for ; h == nil; h = g.holderOf(w) {
 						w = g.next(w.generation)
 					}
 					undo := do(h, w)
@@ -76,10 +78,11 @@ func TestLockedProgramsNeverOverlap(t *testing.T) {
 	}
 }
 
-// writer is what a line tells.
+// writer identifies the program that wrote a line: its lock generation, its process ID, and the ID
+// of its parent, the watchdog process (guard).
 type writer struct{ generation, pid, guard int }
 
-// game is two holders and what their programs write.
+// game runs two competing lock holders and reads the lines that their programs write.
 type game struct {
 	t       *testing.T
 	in      *bufio.Reader
@@ -87,7 +90,7 @@ type game struct {
 	holders [2]*holder
 }
 
-// holder is `chubby lock`, which is started again whenever it has ended.
+// holder is a `chubby lock` process, which is restarted whenever it exits.
 type holder struct {
 	line *line
 	said *os.File
@@ -109,7 +112,7 @@ func (h *holder) pid() int {
 	return h.cmd.Process.Pid
 }
 
-// begin starts it, unless the game is over.
+// begin starts the holder's process unless the test is over, and reports whether it did.
 func (h *holder) begin(path string, out *os.File) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -148,7 +151,7 @@ func newGame(t *testing.T, addr, path string) *game {
 		}
 		wg.Go(func() {
 			for again := true; again; again = h.begin(path, w) {
-				h.cmd.Wait() // nobody else changes cmd
+				h.cmd.Wait() // no mutex needed: only this goroutine changes cmd
 			}
 		})
 	}
@@ -165,14 +168,15 @@ func newGame(t *testing.T, addr, path string) *game {
 			said, _ := os.ReadFile(h.said.Name())
 			t.Logf("a holder said:\n%s", said)
 		}
-		for !t.Failed() && g.read(io.EOF) != (writer{}) { // until nobody is left who could write
+		// Check the remaining lines, until every program has exited and closed the pipe.
+		for !t.Failed() && g.read(io.EOF) != (writer{}) {
 		}
 		r.Close()
 	})
 	return g
 }
 
-// next waits for the first line of a generation after the one given.
+// next waits for a line from a lock generation newer than after.
 func (g *game) next(after int) writer {
 	for {
 		if w := g.read(nil); w.generation > after {
@@ -181,7 +185,8 @@ func (g *game) next(after int) writer {
 	}
 }
 
-// read takes a line, and finds out whether two write at a time.
+// read reads one line, and fails the test if a former holder's program wrote it after a newer one
+// had started. It returns a zero writer if reading fails with the error end.
 func (g *game) read(end error) (w writer) {
 	text, err := g.in.ReadString('\n')
 	if err != nil && err == end {
@@ -200,7 +205,8 @@ func (g *game) read(end error) (w writer) {
 	return w
 }
 
-// holderOf gives the process whose program has written: the guard's parent.
+// holderOf returns the holder that runs the program w, or nil if that holder has exited. The holder
+// is the parent of the program's watchdog process (guard).
 func (g *game) holderOf(w writer) *holder {
 	for _, h := range g.holders {
 		if parent(w.guard) == h.pid() {
@@ -216,7 +222,8 @@ func parent(pid int) (parent int) {
 	return parent
 }
 
-// line is a way to a cell that can be cut: what is sent then arrives when it is healed.
+// line is a TCP proxy to a cell that the test can cut. Data sent while it is cut arrives after
+// heal.
 type line struct {
 	addr string
 	sync.RWMutex

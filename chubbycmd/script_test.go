@@ -5,11 +5,11 @@ import (
 	"testing"
 )
 
-// scriptLine is a command, with the code that it ends with and a part of what it says.
+// scriptLine is a command with its expected exit code and a substring of its expected output.
 type scriptLine struct {
 	args string
 	code int
-	says string // "" = anything
+	says string // "" matches any output
 }
 
 func runScript(t *testing.T, lines []scriptLine) {
@@ -22,8 +22,8 @@ func runScript(t *testing.T, lines []scriptLine) {
 	}
 }
 
-// useCell lets all commands ask a new cell of one, with a timeout that is long enough for a busy
-// machine.
+// useCell opens a single-node cell and points all commands at it, with a timeout that is long
+// enough for a busy machine.
 func useCell(t *testing.T) (addr string) {
 	t.Helper()
 	bare(t)

@@ -21,8 +21,8 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// chubby serve exits after a disk I/O error, which a restart may fix. With corrupt data it stays up
-// instead, so that its status page can explain the problem.
+// chubby serve exits after a disk I/O error, which a restart may fix, but stays up after data
+// corruption to serve its status page.
 func TestServeExitsOnlyIfRestartHelps(t *testing.T) {
 	for _, tt := range []struct {
 		fault error
@@ -123,7 +123,7 @@ func TestServeExitCodeTellsIfRestartHelps(t *testing.T) {
 		{chubby.ErrRemoved, true},
 		{chubby.ErrCorrupt, true},
 		{chubby.ErrWrongCell, true},
-		{fault.Passing{Err: chubby.ErrRemoved}, false}, // it had no disk
+		{fault.Passing{Err: chubby.ErrRemoved}, false}, // a node without a disk restarts as a new member
 		{chubby.ErrInUse, false},
 		{syscall.EADDRNOTAVAIL, false},
 		{syscall.EIO, false},

@@ -13,14 +13,15 @@ import (
 	"time"
 )
 
-// A program under chubby gets a stop signal exactly once, however it is stopped, because many
-// programs treat a second signal as "exit immediately".
+// A program that runs under chubby lock, elect or watch gets SIGTERM exactly once, whether the
+// sender behaves like timeout(1) or like systemd.
 func TestProgramGetsStopSignalOnce(t *testing.T) {
 	addr := cell(t)
 	if code, _, errs := typed(t, "", "set", "/watch", "x", "--addrs", addr, "--timeout", "1m"); code != exitDone {
 		t.Fatal(errs)
 	}
-	// It goes on for a moment after it was told.
+	// Many programs treat a second signal as "exit immediately". This program keeps running for a
+	// moment after the first SIGTERM, so that it would report a second one.
 	const program = `exec 2>/dev/null; trap 'told=yes; echo told >&3' TERM; echo $PPID $$ >&3; until [ "$told" ]; do sleep 0.05; done; sleep 0.5; echo done >&3`
 	for how, end := range map[string]func(chubby, guard, program int){
 		"timeout": func(chubby, _, _ int) { killAll(chubby, chubby) },

@@ -31,7 +31,7 @@ func TestBackupKeepsPipesAndSymlinks(t *testing.T) {
 	}
 	read := make(chan []byte, 1)
 	go func() {
-		b, _ := os.ReadFile("pipe") // what is missing is found below
+		b, _ := os.ReadFile("pipe") // a failed read shows up below as an invalid backup
 		read <- b
 	}()
 	got := make(map[string][]byte)
@@ -80,7 +80,7 @@ func TestClosedStdinOrStdoutIsUsageError(t *testing.T) {
 	for _, c := range []struct {
 		line string
 		code int
-		left string // in /a
+		left string // the value of /a afterwards
 	}{
 		{"set /a text", exitDone, "text"},
 		{"set /a - <&-", exitUsage, "text"},

@@ -23,7 +23,7 @@ func bare(t *testing.T) (home string) {
 	}
 	home = t.TempDir()
 	t.Setenv("HOME", home)
-	t.Setenv("USERPROFILE", home) // its name on Windows
+	t.Setenv("USERPROFILE", home) // the equivalent of HOME on Windows
 	return home
 }
 
@@ -38,7 +38,7 @@ func write(t *testing.T, name, text string) string {
 	return name
 }
 
-// typed runs a command in this process.
+// typed runs a chubby command in this process, and returns its exit code and output.
 func typed(t *testing.T, stdin string, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
@@ -47,7 +47,7 @@ func typed(t *testing.T, stdin string, args ...string) (code int, stdout, stderr
 	return code, out.String(), errs.String()
 }
 
-// settingsShown are what `chubby config` says: value and source.
+// settingsShown returns the value and source of each setting, as `chubby config` reports them.
 func settingsShown(t *testing.T, args ...string) map[string][2]string {
 	t.Helper()
 	code, out, errs := typed(t, "", append([]string{"config", "--json"}, args...)...)
@@ -93,7 +93,7 @@ func TestFlagOverridesEnvironmentOverridesFile(t *testing.T) {
 	t.Setenv("CHUBBY_PEERS", "web-0=w0:8900, web-1=w1:8900")
 	wantSetting(t, settingsShown(t), "addrs", "w0:8900,w1:8900", "CHUBBY_PEERS")
 	t.Setenv("CHUBBY_ADDRS", "e:1")
-	t.Setenv("CHUBBY_CELL", "") // an empty variable is one that is not set
+	t.Setenv("CHUBBY_CELL", "") // an empty variable counts as unset
 	shown = settingsShown(t, "--timeout", "30")
 	wantSetting(t, shown, "addrs", "e:1", "CHUBBY_ADDRS")
 	wantSetting(t, shown, "cell", "orders", file)
@@ -109,7 +109,7 @@ func TestFlagOverridesEnvironmentOverridesFile(t *testing.T) {
 }
 
 // A command rejects invalid usage before it does anything, with a one-line error that says how to
-// fix it.
+// fix the command line.
 func TestInvalidUsageGivesOneLineError(t *testing.T) {
 	home := bare(t)
 	short := write(t, filepath.Join(home, "short"), "secret")
@@ -172,8 +172,10 @@ func TestMisspelledVariableIsRejected(t *testing.T) {
 		}
 	}
 	bare(t)
+	// Variables that chubby sets for its programs, or that belong to nodes or to other software,
+	// are accepted.
 	for _, name := range []string{"CHUBBY_SEQUENCER", "CHUBBY_EVENT", "CHUBBY_JOIN_ONLY", "CHUBBY_SERVICE_HOST", "CHUBBY_ELSE"} {
-		t.Setenv(name, "x") // of others who run chubby, and of nodes
+		t.Setenv(name, "x")
 	}
 	settingsShown(t)
 }
@@ -185,7 +187,8 @@ func TestWorldReadableSecretCausesWarning(t *testing.T) {
 	}
 	dir := bare(t)
 	secret := write(t, filepath.Join(dir, "secret"), credential.NewSecret())
-	write(t, filepath.Join(dir, "passwd"), "") // no node begins here
+	// An unrelated file makes chubby serve refuse the directory, so no node starts.
+	write(t, filepath.Join(dir, "passwd"), "")
 	for _, c := range []struct {
 		dir, file os.FileMode
 		warns     bool

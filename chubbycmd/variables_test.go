@@ -39,7 +39,8 @@ func TestVariablesMeanTheSameToAll(t *testing.T) {
 	}
 	bare(t)
 	runScript(t, []scriptLine{
-		{"config --addrs a:1,b:89000", 0, `port "89000"`}, // the other address may be enough
+		// Only a warning, because the other address may be enough.
+		{"config --addrs a:1,b:89000", 0, `port "89000"`},
 		{"config --cell a --cell b", 0, "--cell is given twice: using b and ignoring a"},
 	})
 }

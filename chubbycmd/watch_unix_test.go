@@ -42,7 +42,7 @@ func TestStoppingWatchStopsItsProgram(t *testing.T) {
 	if got := <-code; got != 128+int(syscall.SIGTERM) {
 		t.Errorf("code %d", got)
 	}
-	// It ends when nobody has it open, the program's child included.
+	// The pipe reaches EOF only after every writer has exited, including the program's child.
 	if err := said.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
 	}
@@ -94,12 +94,12 @@ func TestLaggedWatchReportsDeletions(t *testing.T) {
 		}
 	}
 	wants("present/b", "present/b/one", "present/b/one/x", "present/b/two")
-	set("/b/two", nil) // nobody takes its line, so the watch stands still
+	set("/b/two", nil) // the test does not read this event's line yet, so the watch blocks
 	if err := node.DeleteTree(t.Context(), "/b/one"); err != nil {
 		t.Fatal(err)
 	}
 	large := make([]byte, 250_000)
-	for range 80 { // more than a member remembers
+	for range 80 { // enough data to overflow the member's event history
 		set("/elsewhere", large)
 	}
 	wants("modified/b/two")

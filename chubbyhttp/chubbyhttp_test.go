@@ -90,8 +90,7 @@ func TestLivezFailsOnlyIfRestartHelps(t *testing.T) {
 	}
 }
 
-// A node that has lost quorum passes /running but fails /readyz until quorum returns. A closed node
-// fails /running too.
+// A node that has lost quorum passes the /running probe, but fails /readyz until quorum returns.
 func TestNodeWithoutQuorumRunsButIsNotReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
@@ -124,6 +123,7 @@ func TestNodeWithoutQuorumRunsButIsNotReady(t *testing.T) {
 			t.Fatal(err)
 		}
 		want("all are back", 200, 200, "ok")
+		// A closed node fails /running too.
 		cell.Stop(0)
 		want("closed", 503, 503, "closed")
 		cell.Restart(0)

@@ -16,7 +16,8 @@ import (
 // A leader change in the middle of an HTTP response gives the client either the whole response or
 // an error, never a silently truncated response.
 func TestAnswerAtHandoverIsWholeOrFails(t *testing.T) {
-	// events writes "a", and "b" after the time d unless its context ends first.
+	// events returns a handler that writes "a", and then "b" after d unless the request is
+	// cancelled first.
 	events := func(d time.Duration) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Content-Type", "text/event-stream")

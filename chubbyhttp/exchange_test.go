@@ -19,7 +19,7 @@ import (
 // an upload or a download.
 func TestStalledClientDoesNotBlockLead(t *testing.T) {
 	node := openNode(t)
-	var cases sync.WaitGroup // most of the time they wait
+	var cases sync.WaitGroup // the cases mostly wait, so they run concurrently
 	defer cases.Wait()
 	for i := range 1 << 5 {
 		upload, http2, hidden, forwarded, lost := i&1 != 0, i&2 != 0, i&4 != 0, i&8 != 0, i&16 != 0
@@ -57,7 +57,7 @@ func TestStalledClientDoesNotBlockLead(t *testing.T) {
 					defer feed.Close()
 					r.Body, r.ContentLength = body, -1
 				}
-				go at.newTransport(t, 2).RoundTrip(r) // nobody reads the answer
+				go at.newTransport(t, 2).RoundTrip(r) // the client never reads the response
 				await(t, runs, "next")
 				if lost {
 					leader.leadership.Resign(t.Context())
@@ -97,7 +97,8 @@ func TestFrozenHTTP2ClientDoesNotBlockLead(t *testing.T) {
 	await(t, leader.left, "Lead to return")
 }
 
-// freezingConn reads nothing between two signals.
+// freezingConn reads normally until freeze is closed. Read then blocks until thaw is closed, and
+// fails.
 type freezingConn struct {
 	net.Conn
 	freeze, thaw <-chan struct{}
@@ -140,9 +141,10 @@ func TestInterruptedBodyEndsTheConnection(t *testing.T) {
 }
 
 // Stalled HTTP and WebSocket clients delay a leader change by at most the shutdown timeout (Drain)
-// plus one second, and the old leader does no work afterwards.
+// plus one second.
 func TestStalledClientsInRollingRestarts(t *testing.T) {
 	var newest, open atomic.Uint64
+	// note checks that a former leader does no work after a newer leader has started.
 	note := func(r *http.Request) {
 		generation := Leadership(r.Context()).Sequencer().Generation
 		if before := newest.Swap(generation); generation < before {
@@ -213,7 +215,7 @@ func TestStalledClientsInRollingRestarts(t *testing.T) {
 			began, before := time.Now(), newest.Load()
 			go resign()
 			resign = s.elect(round % 3)
-			time.Sleep(time.Until(began.Add(6 * time.Second))) // Drain and a second
+			time.Sleep(time.Until(began.Add(6 * time.Second))) // the default Drain plus one second
 			if newest.Load() == before || open.Load() != 0 || time.Since(began) > 6*time.Second {
 				t.Errorf("after %v: leader %d serves, and %d long requests run", time.Since(began), newest.Load(), open.Load())
 			}
@@ -226,7 +228,7 @@ func TestStalledClientsInRollingRestarts(t *testing.T) {
 
 const socketRequest = "GET /socket HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: echo\r\n\r\n"
 
-// serveSocket upgrades a connection, and echoes its lines.
+// serveSocket upgrades a connection and echoes its lines. It calls got for each line.
 func serveSocket(w http.ResponseWriter, got func()) {
 	conn, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {

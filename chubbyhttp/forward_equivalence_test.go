@@ -22,13 +22,13 @@ var (
 )
 
 // Randomly generated requests behave the same whether they go to the leader directly or through a
-// follower. The doc comment of ToLeader lists the allowed differences.
+// follower.
 func TestRandomRequestsSurviveForwarding(t *testing.T) {
 	node := openNode(t)
 	for i, tt := range []struct {
 		name         string
 		tls          bool
-		client, hop  int // versions of HTTP
+		client, hop  int // HTTP versions from client to replica, and from follower to leader
 		roundTripper bool
 	}{
 		{"plain", false, 1, 1, false},
@@ -61,6 +61,7 @@ func TestRandomRequestsSurviveForwarding(t *testing.T) {
 						got[j] += "next saw " + <-seen
 					}
 				}
+				// The doc comment of ToLeader lists the differences that are allowed.
 				if got[0] != got[1] || strings.Count(got[0], "next saw") != 1 {
 					t.Fatalf("-same.seed %d: at the leader:\n%s\nat the follower:\n%s", *sameSeed, got[0], got[1])
 				}
@@ -69,10 +70,10 @@ func TestRandomRequestsSurviveForwarding(t *testing.T) {
 	}
 }
 
-// opaque hides that a RoundTripper is a Transport.
+// opaque wraps a RoundTripper, so that a type assertion to *http.Transport fails.
 type opaque struct{ http.RoundTripper }
 
-// mountForTenants serves h below prefixes, behind a router that rewrites, and in middleware.
+// mountForTenants wraps h in middleware that adds headers, strips URL prefixes and rewrites URLs.
 func mountForTenants(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Access-Control-Allow-Origin", "https://shop.example")
@@ -174,8 +175,8 @@ func answerAtRandom(w http.ResponseWriter, r *http.Request) {
 		w.Header().Add("Vary", "Cookie")
 		w.Header()["Set-Cookie"] = []string{"a=1", "b=2"}
 	}
-	// Whether net/http guesses a type depends on the version of HTTP if the body is not written at
-	// once.
+	// Always set Content-Type. If the body is written in parts, whether net/http guesses a type
+	// depends on the HTTP version.
 	w.Header()["Content-Type"] = pick(rnd, nil, []string{"text/event-stream"}, []string{"application/json"})
 	code := pick(rnd, 200, 200, 201, 204, 302, 304, 404, 421, 502, 503)
 	if code == http.StatusNotModified {
@@ -216,7 +217,8 @@ func describeAnswer(client http.RoundTripper, r *http.Request) string {
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
 	resp.Header.Del("Date")
-	resp.Header.Del("Content-Length") // the server adds it if the whole answer is there in time
+	// The server adds Content-Length only if the whole response is ready in time.
+	resp.Header.Del("Content-Length")
 	return fmt.Sprintf("%s%d %q\nread %d %x %v, trailer %q\n",
 		early, resp.StatusCode, resp.Header, len(body), sha256.Sum256(body), err, resp.Trailer)
 }

@@ -88,8 +88,7 @@ func TestMalformedRequestGetsClientError(t *testing.T) {
 	}
 }
 
-// A follower streams the response while the request body is still arriving. The client sends each
-// row only after the response to the previous row.
+// A follower streams the leader's response while the request body is still arriving.
 func TestForwardingIsFullDuplex(t *testing.T) {
 	node := openNode(t)
 	for _, tls := range []bool{false, true} {
@@ -111,6 +110,8 @@ func TestForwardingIsFullDuplex(t *testing.T) {
 			}
 			defer resp.Body.Close()
 			rows := bufio.NewScanner(resp.Body)
+			// The client sends each row only after it has received the response to the previous
+			// row.
 			for i := range 20 {
 				if !rows.Scan() || rows.Text() != strconv.Itoa(i) {
 					t.Fatalf("row %d: %q, %v", i, rows.Text(), rows.Err())
@@ -130,7 +131,8 @@ func TestHandlerDoesNotSeeFollowerCertificate(t *testing.T) {
 	follower.Transport.TLSClientConfig.Certificates = leader.server.TLS.Certificates
 	wantPrefix(t, follower.ask(t, "GET", "/", ""), "200 0")
 	r, _ := http.NewRequest("GET", leader.server.URL, nil)
-	wantPrefix(t, summarize(follower.Transport.RoundTrip(r)), "200 1") // a caller's certificate stays
+	// A direct caller's certificate stays visible.
+	wantPrefix(t, summarize(follower.Transport.RoundTrip(r)), "200 1")
 }
 
 // A follower forwards a connection upgrade (as for WebSockets) to an HTTPS leader, although
@@ -156,7 +158,7 @@ func TestUpgradeOverHTTPS(t *testing.T) {
 func TestPlainTransportReachesHTTPS(t *testing.T) {
 	leader, follower := site{tls: true, next: echoBody}.startPair(t, openNode(t).Client)
 	plain := new(http.Transport)
-	plain.Clone() // which makes its TLSClientConfig, as its first request does
+	plain.Clone() // Clone initializes TLSClientConfig, as the first request would
 	plain.TLSClientConfig.RootCAs = leader.Transport.TLSClientConfig.RootCAs
 	follower.Transport = plain
 	wantPrefix(t, follower.ask(t, "POST", "/", "x"), "200 x")
@@ -222,8 +224,9 @@ func TestLeaderOfOtherElectionRefusesRequest(t *testing.T) {
 				t.Fatal(err)
 			}
 			node, path := s.cell.Node(1), "/billing/leader"
-			if otherCell { // with the same name
-				time.Sleep(time.Second) // the ID of a session has its time
+			if otherCell { // the other cell has the same name and election path
+				// Session IDs are derived from the time, so wait to get a different ID.
+				time.Sleep(time.Second)
 				node, path = chubbytest.NewCell(t, 1).Leader(), orders
 			}
 			var other *chubby.Leadership
@@ -245,9 +248,9 @@ func TestLeaderOfOtherElectionRefusesRequest(t *testing.T) {
 }
 
 // A follower that serves under a URL prefix can forward requests to a leader that uses no prefix.
-// If the leader uses a different prefix, the request fails with 503.
 func TestForwardingToLeaderWithOtherPrefix(t *testing.T) {
 	node := openNode(t)
+	// If the leader uses a different prefix, the request fails with 503.
 	for prefix, want := range map[string]string{"": "200 /7 x", "/shop": "503"} {
 		t.Run("prefix="+prefix, func(t *testing.T) {
 			s := site{next: func(w http.ResponseWriter, r *http.Request) {
@@ -331,8 +334,8 @@ func (listening) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", addr)
 }
 
-// If a remote client wins the election and publishes an address without a host, such as [::]:80, it
-// logs advice to publish its real address, because followers cannot reach it.
+// A remote client that wins the election with a wildcard address such as [::]:80 logs advice to
+// publish an address that followers can reach.
 func TestRemoteLeaderWithWildcardAddressIsWarned(t *testing.T) {
 	inService(t, echoBody, func(t *testing.T, s *service) {
 		client := s.cell.Dial()

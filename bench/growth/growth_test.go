@@ -8,13 +8,13 @@ import (
 	"time"
 )
 
-// With -quick, the growth benchmark prints its complete table. The measured costs are not checked,
-// because they depend on the machine.
+// With -quick, the growth benchmark prints its complete table.
 func TestQuickRunMeasuresEveryDimension(t *testing.T) {
 	var out strings.Builder
 	if err := run(t.Context(), &out, "", true, time.Millisecond); err != nil {
 		t.Fatal(err)
 	}
+	// The measured costs are not checked, because they depend on the machine.
 	if lines := strings.Count(out.String(), "\n"); lines != 2+4*3 {
 		t.Errorf("%d lines", lines)
 	}

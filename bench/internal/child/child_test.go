@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// A killed process's complete lines all reach OnLine before OnExit, and its unfinished line does not.
+// When a child process is killed, OnLine receives all its complete output lines before OnExit runs,
+// but not its unfinished last line.
 func TestKilledProcessDeliversCompleteLinesBeforeExit(t *testing.T) {
 	var got []string
 	err := Run(exec.Command("sh", "-c", `printf 'one\ntwo\nthr'; kill -9 $$`), Options{

@@ -14,9 +14,10 @@ import (
 // parents have exited.
 func TestDescendantsAreTrackedAcrossProcScans(t *testing.T) {
 	const guard, own = 1, 1
-	// A process is its parent, its number and its session.
+	// Each entry of a process table is {parent ID, process ID, Unix session ID}.
 	type table [][3]int
-	job := table{{guard, 10, own}, {10, 20, own}, {20, 21, 21}, {21, 22, 21}} // 20 is su, 21 its command
+	// Process 10 is the program, 20 is su, 21 is the command that su runs, and 22 is its child.
+	job := table{{guard, 10, own}, {10, 20, own}, {20, 21, 21}, {21, 22, 21}}
 	type step struct {
 		at    time.Duration
 		phase programPhase
@@ -105,8 +106,8 @@ func TestDescendantsAreTrackedAcrossProcScans(t *testing.T) {
 // before it reports the exit.
 func TestStopWaitsForAllProcessesUnderSu(t *testing.T) {
 	t.Parallel()
-	// The job tells the numbers of su and of itself. What it leaves works on for a while, whatever
-	// it is told, and is not alone then.
+	// The job prints the process IDs of su and of itself. Its background child ignores SIGTERM,
+	// works for a while, and prints "done" only if the watchdog process (guard) is still alive.
 	const job = `sh -c 'trap "" TERM; echo begun >&3; sleep 0.5; kill -0 $GUARD && echo done >&3' & echo $PPID $$ >&3; wait`
 	for name, end := range map[string]func(holder *os.Process, su, job int){
 		"asked":                         func(holder *os.Process, _, _ int) { holder.Signal(syscall.SIGTERM) },
@@ -140,7 +141,7 @@ func killAll(s syscall.Signal, pids ...int) {
 	}
 }
 
-// underSu is a line of a script.
+// underSu returns a shell command that runs script under this test binary's imitation of su.
 func underSu(script string) string {
 	return fmt.Sprintf(`exec '%s' su sh -c '%s'`, os.Args[0], strings.ReplaceAll(script, `'`, `'\''`))
 }

@@ -39,11 +39,11 @@ func TestGroupListenerReportsSignals(t *testing.T) {
 }
 
 // If a program's process group has just received a signal directly, the supervisor does not forward
-// a second copy. A signal that arrives a second later is forwarded as usual.
+// a second copy.
 func TestRelaySkipsGroupThatHasTheSignal(t *testing.T) {
 	const s, start = syscall.SIGHUP, time.Hour
 	for name, c := range map[string]struct {
-		reportAt time.Duration // the holder's orders come at 0 and at 1 s
+		reportAt time.Duration // when the group signal is reported, relative to the first request
 		want     [2]bool
 	}{
 		"report before the order":  {-time.Millisecond, [2]bool{true, false}},
@@ -59,6 +59,8 @@ func TestRelaySkipsGroupThatHasTheSignal(t *testing.T) {
 			}
 		}
 		var got [2]bool
+		// The lock holder asks to forward the signal twice. The second signal, a second later, must
+		// be forwarded as usual.
 		for i, at := range []time.Duration{0, time.Second} {
 			reportBefore(at)
 			r.scheduleForward(s, start+at, forwardDelay)

@@ -14,11 +14,11 @@ func TestRelayDeliversEachSignalOnce(t *testing.T) {
 	const ms = time.Millisecond
 	type event struct {
 		at  time.Duration
-		own bool // it comes to the guard, and so to the program; otherwise to the holder
+		own bool // true if the watchdog and program get the signal; false if the lock holder does
 	}
 	for name, test := range map[string]struct {
 		events []event
-		want   int // how many the program gets, its own included
+		want   int // how many signals the program gets, directly or forwarded
 	}{
 		"kill HOLDER":                      {[]event{{0, false}}, 1},
 		"timeout":                          {[]event{{0, false}, {1 * ms, false}}, 1},
