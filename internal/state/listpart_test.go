@@ -29,7 +29,8 @@ func TestPagesAddUpToFullList(t *testing.T) {
 		}
 		create(fmt.Sprintf("/d/%s%d", []string{"x", "é", "-"}[i%3], i), "x", acl)
 	}
-	create("/d/x0-/deep", "x", command.ACL{}) // beside the directory's own, in a tree that is sorted by paths
+	// If keys were sorted by full path, this grandchild would lie among the children of /d.
+	create("/d/x0-/deep", "x", command.ACL{})
 	create("/d2/x", "x", command.ACL{})
 	create("/acl/few", "bob", command.ACL{})
 	s, _ := m.Publish()
@@ -58,8 +59,8 @@ func TestPagesAddUpToFullList(t *testing.T) {
 			}
 		}
 	}
-	// With contents, a part ends before it takes more room than there is, and has one child at
-	// least.
+	// A page that includes values ends before it exceeds its byte limit, but always has at least
+	// one child.
 	for _, room := range []int{1, 30, 1000} {
 		for _, principal := range []string{"alice", "bob"} {
 			want, _ := s.ListFor(principal, "/d")
@@ -87,7 +88,7 @@ func TestPagesAddUpToFullList(t *testing.T) {
 			}
 		}
 	}
-	// A child that is gone marks its place all the same.
+	// A listing can resume after a child that does not exist.
 	if part, _, _ := s.ListPart("bob", "/d", "/d/x", 1, 0); len(part) != 1 || part[0].Path != "/d/x0" {
 		t.Errorf("after /d/x, which is not there: %+v", part)
 	}

@@ -48,7 +48,7 @@ func TestLockedListsLocksInPathOrder(t *testing.T) {
 				want = append(want, path)
 			}
 		}
-		// The one at top comes first; the others are in order.
+		// The lock on top itself comes first, followed by the locks below it in path order.
 		slices.SortStableFunc(want, func(a, b string) int {
 			if (a == top) != (b == top) {
 				return map[bool]int{true: -1, false: 1}[a == top]

@@ -7,7 +7,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// passTime looks at all files, as often as it takes.
+// passTime is the model's version of KindPassTime, which starts and expires TTLs. It scans all
+// files instead of keeping an index.
 func (m *model) passTime(term uint64, c *command.Command) command.Result {
 	for _, path := range c.Paths {
 		m.reap(path)

@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// crowd returns a state with many locks and 40 elections. Some locks have a waiter, and the higher
-// the lock's number, the longer the wait.
+// crowd returns a state machine with the given number of locks and 40 elections. Some locks have a
+// waiter, and the higher the lock's number, the longer the wait.
 func crowd(t testing.TB, locks int) *Machine {
 	m := NewMachine(New("c", 1))
 	for id := range uint64(3) {
@@ -35,11 +35,12 @@ func crowd(t testing.TB, locks int) *Machine {
 }
 
 // The lock overview lists the locks with the longest wait first, and can be filtered by a search
-// text. An election's standbys do not count as waiting.
+// text.
 func TestSurveyListsLongestWaitsFirst(t *testing.T) {
 	m := crowd(t, 1000)
 	root, _ := m.Publish()
 	v := root.Survey("")
+	// An election's standbys do not count as waiting.
 	if v.Waited != 199 || v.Elections != 40 || v.Held != 801 || len(v.Locks) != surveyLocksMax {
 		t.Fatalf("%d waited, %d elections, %d held; %d shown", v.Waited, v.Elections, v.Held, len(v.Locks))
 	}
@@ -97,7 +98,7 @@ func TestSurveyShowsOnlyPublicLocks(t *testing.T) {
 	}
 }
 
-// BenchmarkSurvey measures a Survey of 100,000 locks, with and without a search text.
+// BenchmarkSurvey measures building the overview of 100,000 locks, with and without a search text.
 func BenchmarkSurvey(b *testing.B) {
 	m := crowd(b, 100_000)
 	root, _ := m.Publish()

@@ -29,13 +29,13 @@ func TestTreeMatchesMapAndFrozenCopiesStay(t *testing.T) {
 				next := &writer{from.tree, maps.Clone(from.want)}
 				next.tree.edition = new(edition)
 				writers = append(writers, next)
-			case n == 2: // in order
+			case n == 2: // insert a run of ascending keys
 				for k := range random.IntN(200) {
 					key := fmt.Sprintf("%05d/%03d", span, k)
 					w.tree.set(key, i)
 					w.want[key] = i
 				}
-			case n < 10: // in place
+			case n < 10: // update a value in place
 				at := w.tree.valuePointer([]byte(key))
 				if (at != nil) != (w.want[key] > 0) {
 					t.Fatalf("%s is at %p, want %d", key, at, w.want[key])
@@ -43,7 +43,7 @@ func TestTreeMatchesMapAndFrozenCopiesStay(t *testing.T) {
 				if at != nil {
 					*at, w.want[key] = i, i
 				}
-			case n < 50 == (i/4000%2 == 0): // it grows, and shrinks
+			case n < 50 == (i/4000%2 == 0): // alternate between phases of mostly inserts and mostly deletes
 				w.tree.set(key, i)
 				w.want[key] = i
 			default:
@@ -63,7 +63,7 @@ func TestTreeMatchesMapAndFrozenCopiesStay(t *testing.T) {
 	}
 }
 
-// sameTree compares a tree with a map, and looks at its form.
+// sameTree checks that a tree has the same contents as a map, and that its structure is valid.
 func sameTree(t *testing.T, tree *tree[int], want map[string]int) {
 	t.Helper()
 	sorted := slices.Sorted(maps.Keys(want))
@@ -117,8 +117,8 @@ func form(t *testing.T, n *node[int]) int {
 	return height + 1
 }
 
-// BenchmarkTree measures reads and writes in a tree of 100,000 keys that is published after every
-// 32 writes.
+// BenchmarkTree measures reads and writes in a tree of 100,000 keys, taking a read-only snapshot
+// after every 32 writes.
 func BenchmarkTree(b *testing.B) {
 	const n = 100_000
 	var m omap[*entry]

@@ -15,8 +15,7 @@ import (
 )
 
 // A data directory survives a power cut even if an earlier failed fsync left some of its data only
-// in the page cache. The test simulates a power cut at each sync of a process that reopens the
-// directory.
+// in the page cache.
 func TestFailedSyncIsNotBelieved(t *testing.T) {
 	const name = "CHUBBY_FAILED_SYNC"
 	if dir := os.Getenv(name); dir != "" {
@@ -46,8 +45,8 @@ func TestFailedSyncIsNotBelieved(t *testing.T) {
 		}
 		return b
 	}
-	// unsynced has the last thing that happens to a file be a transaction whose meta page does not
-	// reach the disk.
+	// unsynced runs a transaction on a file, and records in durable what the disk would hold if the
+	// transaction's bbolt meta page had never reached it.
 	unsynced := func(name string, transaction func() error) {
 		t.Helper()
 		before := read(name)
@@ -64,7 +63,8 @@ func TestFailedSyncIsNotBelieved(t *testing.T) {
 		t.Fatal(err)
 	}
 	unsynced(LogFileName, log.markComplete)
-	unsynced(snapFileName, func() error { // as an earlier release, which changes the file in place
+	// Act like an earlier release, which modifies the snapshot file in place.
+	unsynced(snapFileName, func() error {
 		inOneFile(t, p, func(tx *bbolt.Tx) error { return tx.DeleteBucket([]byte(oldest)) })
 		return nil
 	})
@@ -89,6 +89,8 @@ func TestFailedSyncIsNotBelieved(t *testing.T) {
 		calls = append(calls, &iotrace.Call{Op: iotrace.Create, Path: path}, &iotrace.Call{Op: iotrace.Write, Path: path, Data: b, End: -1}, &iotrace.Call{Op: iotrace.Sync, Path: path})
 	}
 	calls = append(calls, &iotrace.Call{Op: iotrace.Sync, Path: "a"}, &iotrace.Call{Op: iotrace.Sync, Path: "."})
+	// Simulate a power cut at each sync of a database file by the process that reopened the
+	// directory.
 	cuts := map[string]int{}
 	for _, c := range append(calls, got.Calls...) {
 		if file := filepath.Base(c.Path); c.Start > 0 && c.Op == iotrace.Sync && strings.HasSuffix(file, ".db") {

@@ -17,7 +17,7 @@ func TestImpossibleDataDirectoryFails(t *testing.T) {
 	switch runtime.GOOS {
 	case "linux":
 	case "windows":
-		impossible = `\\?\Volume{00000000-0000-0000-0000-000000000000}\chubby` // a drive that is not there
+		impossible = `\\?\Volume{00000000-0000-0000-0000-000000000000}\chubby` // a volume that does not exist
 	default:
 		impossible = filepath.Join(t.TempDir(), strings.Repeat("x", 300), "a")
 	}
@@ -27,7 +27,7 @@ func TestImpossibleDataDirectoryFails(t *testing.T) {
 
 	link := filepath.Join(t.TempDir(), "data")
 	if err := os.Symlink(filepath.Join(t.TempDir(), "volume"), link); err != nil {
-		t.Skip(err) // Windows wants a privilege for that
+		t.Skip(err) // creating a symbolic link needs a privilege on Windows
 	}
 	for _, dir := range []string{link, filepath.Join(link, "chubby")} {
 		if err := makeDir(dir); !errors.Is(err, fs.ErrExist) || !strings.Contains(err.Error(), "symbolic link") {

@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// Copy makes an identical directory that opens as the same node, and refuses a running node or an
-// existing target.
+// Copy duplicates a stopped node's data directory, but refuses to copy a running node or to
+// overwrite an existing directory.
 func TestCopyClonesOnlyAStoppedNode(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "node")

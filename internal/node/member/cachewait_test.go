@@ -36,7 +36,7 @@ func TestSessionExpiresWhileLogIsFull(t *testing.T) {
 				_, err := dying.do(t.Context(), command.Command{Kind: command.KindSet, Path: "/hot"})
 				written <- err
 			}()
-			time.Sleep(100 * time.Millisecond) // it waits for the cache
+			time.Sleep(100 * time.Millisecond) // let the write start waiting for the dead client's cache
 			full := func() { n.proposer.setLogFull(true) }
 			if when == "after it" {
 				n.proposer.Pause(true)

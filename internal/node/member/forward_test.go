@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// When one write in a follower's batch must wait for a client's cached copy of the key to expire,
-// the Raft leader refuses that write and applies the rest without delay.
+// A write that waits for a client's cached copy to expire does not delay the other writes that a
+// follower forwarded in the same batch.
 func TestBlockedCommandDoesNotDelayItsBatch(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		w := newCaller(t, n)
@@ -48,7 +48,7 @@ func TestBlockedCommandDoesNotDelayItsBatch(t *testing.T) {
 		if got, took := ask(hot); got[0] != wire.Applied || took < time.Second {
 			t.Errorf("alone: outcomes %v after %v", got, took)
 		}
-		synctest.Wait() // it is counted for a moment longer than it is on its way
+		synctest.Wait() // a command still counts as pending for a moment after it completes
 		if n := queued(n); n != 0 {
 			t.Errorf("%d bytes are still counted", n)
 		}

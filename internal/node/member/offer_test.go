@@ -25,7 +25,9 @@ func TestWriteTakenUnderEarlierLeadership(t *testing.T) {
 		}
 		sent := cacheAndDie(t, b, "/f")
 		transfer(t, b, a)
-		for range 1000 { // until it leads; it may also refuse the write for good
+		// Retry until node a leads again. It is also correct for node a to refuse the write every
+		// time.
+		for range 1000 {
 			if write() {
 				if d := time.Since(sent); d < cache.ClientLease {
 					t.Errorf("a write was acknowledged, and a client reads for another %v what was there before", cache.ClientLease-d)
@@ -37,8 +39,9 @@ func TestWriteTakenUnderEarlierLeadership(t *testing.T) {
 	})
 }
 
-// setLater returns a function that writes a key as a proposer goroutine would that dequeued the
-// command now and was then delayed. The function reports whether the write was executed.
+// setLater returns a function that writes a key under n's current term, like a proposer goroutine
+// that dequeued the command and was then delayed. The function reports whether the write was
+// executed.
 func setLater(n *Node, path, value string) func() bool {
 	term := n.proposer.route().term
 	return func() bool {
@@ -49,7 +52,7 @@ func setLater(n *Node, path, value string) func() bool {
 	}
 }
 
-// transfer hands leadership of the cell over.
+// transfer moves Raft leadership from one node to another.
 func transfer(t *testing.T, from, to *Node) {
 	t.Helper()
 	if _, err := from.AskLeader(t.Context(), &wire.MemberCall{Op: wire.MemberTransfer, ID: string(from.server), Server: string(to.server)}); err != nil {

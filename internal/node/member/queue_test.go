@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// When a member's queue of pending writes reaches its size limit (PendingBytes), the member refuses
-// more writes with ErrOverloaded, but still lets a client close its session.
+// A member whose queue of pending writes is full refuses more writes with ErrOverloaded, but still
+// lets a client close its session.
 func TestFullQueueRefusesWritesButNotCloses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := found(t, Config{Settings: leadership.Settings{Limits: rule.Limits{PendingBytes: command.Max}}}, "n0")[0]

@@ -8,10 +8,11 @@ import (
 )
 
 // A member enables Raft pre-vote and turns off the hashicorp/raft options that are unsafe for
-// chubby. Package transport gives the reasons.
+// chubby.
 func TestRaftConfigAvoidsUnsafeOptions(t *testing.T) {
 	n := found(t, Config{}, "n0")[0]
 	c := n.raftConfig()
+	// Package transport explains why these options are unsafe.
 	if c.RestoreCommittedLogs || c.BatchApplyCh || c.ShutdownOnRemove || c.PreVoteDisabled || c.NotifyCh == nil || c.SnapshotThreshold != math.MaxUint64 {
 		t.Errorf("%+v", c)
 	}

@@ -33,7 +33,6 @@ func TestLogRefusesEntryAdmittedInEarlierTerm(t *testing.T) {
 }
 
 // Compacting the Raft log after a snapshot keeps some older entries so that followers can catch up.
-// Other deletions from the log remove exactly the requested range.
 func TestCompactionKeepsTrailingEntries(t *testing.T) {
 	const last = 400
 	for _, c := range []struct {
@@ -45,6 +44,7 @@ func TestCompactionKeepsTrailingEntries(t *testing.T) {
 		{"somebody catches up", 300, 200, 1, 144, 145, last},
 		{"somebody needs more", 300, 350, 1, 144, 51, last},
 		{"a snapshot of little", trailingFloor - 1, 0, 1, trailingFloor - 1, 1, last},
+		// Deletions other than compaction remove exactly the requested range.
 		{"not the leader's", 100, 0, 90, last, 1, 89},
 		{"everything", last, 0, 1, last, 0, 0},
 	} {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A member detects when a key is read twice in quick succession without having changed, and keeps
-// only a limited number of past reads in memory for that purpose.
+// A member detects that an unchanged key is read twice in quick succession, while remembering only
+// a limited number of past reads.
 func TestRecentReadsDetectsRepeatsWithinBounds(t *testing.T) {
 	f := newRecentReads()
 	for _, tt := range []struct {
@@ -19,7 +19,7 @@ func TestRecentReadsDetectsRepeatsWithinBounds(t *testing.T) {
 		{"/a", 1, 0, true},
 		{"/a", 1, time.Millisecond, false},
 		{"/b", 1, time.Millisecond, true},
-		{"/a", 2, 2 * time.Millisecond, true}, // it has changed
+		{"/a", 2, 2 * time.Millisecond, true}, // the key has changed
 		{"/a", 2, recentReadsWindow + time.Millisecond, false},
 		{"/a", 2, 4 * recentReadsWindow, true},
 	} {

@@ -13,9 +13,9 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// renewBehindSlowLeader sends a KeepAlive through a follower, and calls meanwhile while the leader
-// holds the KeepAlive. The leader handles it only if meanwhile returns true. The session must be
-// renewed.
+// renewBehindSlowLeader sends a KeepAlive through a follower, and calls meanwhile while the Raft
+// leader delays its response. That leader responds only if meanwhile returns true. In either case,
+// the session must be renewed.
 func renewBehindSlowLeader(t *testing.T, meanwhile func(t *testing.T, lead, follower *Node) bool) {
 	inThree(t, func(t *testing.T, nodes []*Node, lead *Node) {
 		follower := nodes[(slices.Index(nodes, lead)+1)%3]
@@ -54,7 +54,8 @@ func TestKeepAliveOutlastsLostContact(t *testing.T) {
 		changed := follower.proposer.route().changed
 		time.Sleep(follower.heartbeatInterval() / 2)
 		for began := time.Now(); ; time.Sleep(7 * time.Millisecond) {
-			// With this timeout the gap between two heartbeats is too long, as in a starved process.
+			// Shorten the follower's timeout so that the next heartbeat seems late, as it would in
+			// a CPU-starved process.
 			follower.reloadRaft(func(c *raft.ReloadableConfig) { c.HeartbeatTimeout = 5 * time.Millisecond })
 			synctest.Wait()
 			follower.setFollowerTimeouts()
@@ -71,7 +72,8 @@ func TestKeepAliveOutlastsLostContact(t *testing.T) {
 	})
 }
 
-// A follower sends a KeepAlive that the former leader has not answered to the new leader.
+// When the Raft leader changes, a follower resends its pending session renewal (KeepAlive) to the
+// new leader.
 func TestKeepAliveFollowsNewLeader(t *testing.T) {
 	renewBehindSlowLeader(t, func(t *testing.T, lead, follower *Node) bool {
 		address := raft.ServerAddress(follower.transport.Addr())

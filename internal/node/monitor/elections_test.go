@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// To detect unstable elections, a node counts each election's leader changes over the last ten
-// minutes. It limits how many elections it tracks.
+// To detect unstable elections, a node counts the leader changes of the last ten minutes, for a
+// limited number of elections.
 func TestElectionFlapCountsExpireAndAreBounded(t *testing.T) {
 	var c leaderCounts
 	start := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)

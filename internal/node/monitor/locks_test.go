@@ -13,7 +13,7 @@ import (
 )
 
 // However many callers ask for the list of locks, the monitor spends at most 5% of one CPU on
-// building it. Excess callers get the previous list or ErrOverloaded.
+// building that list.
 func TestLockSurveysUseBoundedCPU(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := surveyLimiter{running: make(chan struct{}, 1)}
@@ -31,6 +31,7 @@ func TestLockSurveysUseBoundedCPU(t *testing.T) {
 			wg.Go(func() {
 				for time.Since(start) < time.Minute {
 					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+					// Excess callers get the previous list or ErrOverloaded.
 					s, err := c.runOrReuse(ctx, fmt.Sprint(i%20), look)
 					cancel()
 					mu.Lock()

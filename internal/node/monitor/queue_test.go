@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// slowHandler keeps lines as text, and can hang.
+// slowHandler is a slog.Handler that records log lines as text, and can be made to hang.
 type slowHandler struct {
-	mu    *sync.Mutex // held: the handler hangs
+	mu    *sync.Mutex // the handler hangs while the test holds mu
 	level *slog.LevelVar
 	out   *strings.Builder
 	text  slog.Handler
@@ -56,8 +56,7 @@ func (h slowHandler) WithGroup(name string) slog.Handler {
 	return h
 }
 
-// A node's log calls do not block when the application's slog handler hangs. Once the handler
-// recovers, it receives the first 1,000 lines in order and a count of the dropped lines.
+// A node's log calls do not block when the application's slog handler hangs.
 func TestLoggingDoesNotBlockOnHangingHandler(t *testing.T) {
 	h := newSlowHandler()
 	q, log := newQueue(slog.New(h))
@@ -65,13 +64,16 @@ func TestLoggingDoesNotBlockOnHangingHandler(t *testing.T) {
 	log = log.With("node", "a").WithGroup("g")
 	log.Info("first")
 	const more = 5
-	for i := range maxQueuedLines + more + 1 { // the goroutine may have taken the first one, or not
+	// Log enough lines to overflow the queue, whether or not its goroutine has already dequeued the
+	// first line.
+	for i := range maxQueuedLines + more + 1 {
 		log.Debug("not asked for")
 		log.Info("line", "n", i)
 	}
-	q.Flush(time.Nanosecond) // gives up
+	q.Flush(time.Nanosecond) // times out, because the handler hangs
 	h.mu.Unlock()
 	q.Flush(time.Minute)
+	// The recovered handler receives the queued lines in order, then a count of the dropped lines.
 	lines := strings.Split(strings.TrimSpace(h.out.String()), "\n")
 	if len(lines) < maxQueuedLines+1 || lines[0] != `level=INFO msg=first node=a` {
 		t.Fatalf("%d lines, the first %q", len(lines), lines[0])

@@ -7,16 +7,17 @@ import (
 )
 
 // The monitor estimates how long ago each revision was written, although it stores only a limited
-// number of timestamps. The test simulates two weeks of busy, idle and offline periods.
+// number of timestamps.
 func TestRevisionAgesAreApproximatelyRight(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var c revisionTimes
 	if ago, atLeast := c.ageOf(5, time.Hour); ago != 0 || !atLeast {
 		t.Errorf("without a note: %v, %v", ago, atLeast)
 	}
-	reached := []time.Duration{0} // by revision
+	reached := []time.Duration{0} // reached[i] is the time at which revision i+1 was written
 	busy, away := true, false
 	now := 100 * time.Second
+	// Simulate two weeks of busy, idle and offline periods.
 	for range 14 * 24 * 3600 {
 		now += time.Second
 		if r.IntN(3000) == 0 {

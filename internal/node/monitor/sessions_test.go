@@ -12,7 +12,7 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// batches executes commands, as the state machine of a cell leader does.
+// batches executes batches of commands, as the Raft leader's state machine does.
 type batches struct {
 	t       *testing.T
 	machine *state.Machine
@@ -33,7 +33,7 @@ func (b *batches) apply(commands ...command.Command) member.Batch {
 }
 
 // When many sessions expire at once, the Raft leader logs five of them individually and sums up the
-// rest in one line. Followers do not log the expiries.
+// rest in one line.
 func TestMassExpiryLogsFewLines(t *testing.T) {
 	b := batches{t: t, machine: state.NewMachine(state.New("test", 1))}
 	for id := uint64(1); id <= 9; id++ {
@@ -49,7 +49,8 @@ func TestMassExpiryLogsFewLines(t *testing.T) {
 	)
 	batch := b.apply(
 		command.Command{Kind: command.KindExpireSessions, Term: 1, Sessions: []uint64{1, 2, 3, 4, 5, 6, 7}},
-		command.Command{Kind: command.KindLock, Session: 8, Seq: 1, Path: "/shared", Mode: fence.Shared}, // it joins, and follows nobody
+		// Session 8 only joins the shared holders, so the log must not name it as the next holder.
+		command.Command{Kind: command.KindLock, Session: 8, Seq: 1, Path: "/shared", Mode: fence.Shared},
 	)
 	h := newSlowHandler()
 	m := New(Config{Logger: slog.New(h.text)})
@@ -68,6 +69,7 @@ level=WARN msg="sessions expired" more=2
 	if len(past) != maxEventsPerMinute || past[0].Who != "s1" || past[0].Path != "/e" || past[0].Locks != 5 || past[maxEventsPerMinute-1].More != 7-maxEventsPerMinute {
 		t.Errorf("the history has %+v", past)
 	}
+	// A follower counts the expiries, but does not log them.
 	batch.Leads = false
 	m.Applied(batch)
 	if strings.TrimPrefix(h.out.String(), want) != "" || m.Expired.All() != 14 {

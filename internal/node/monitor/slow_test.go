@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// When a node keeps seeing slow responses, it works out whether the cause is its own lack of CPU,
-// its disk, or something remote. It does not report a single pause as slowness.
+// A node that keeps seeing slow responses works out whether the cause is its own lack of CPU, its
+// disk, or something remote.
 func TestSlownessIsAttributedToItsCause(t *testing.T) {
 	const ms = time.Millisecond
 	lasting := func(checks int, answer, scheduler, write time.Duration) []slowSample {
@@ -19,6 +19,7 @@ func TestSlownessIsAttributedToItsCause(t *testing.T) {
 		want    Slowness
 	}{
 		{"fast", lasting(15, 100*ms, 20*ms, 20*ms), Slowness{}},
+		// A single pause does not count as slowness.
 		{"one pause", lasting(5, time.Second, 0, 0), Slowness{}},
 		{"busy", lasting(7, 600*ms, 200*ms, 400*ms), Slowness{600 * ms, 200 * ms, SlowProcess, false}},
 		{"too busy for any answer", lasting(7, 0, 2000*ms, 0), Slowness{2000 * ms, 2000 * ms, SlowProcess, true}},

@@ -14,12 +14,11 @@ import (
 	"github.com/chubbygo/chubby/internal/storage/backup"
 )
 
-// A client of an older release gets a backup in a format that it can read. If the state needs a
-// newer format, the member refuses and counts no backup.
+// A client of an older release gets a backup in a format that the client can read.
 func TestContractBackupForAnOlderClient(t *testing.T) {
 	for _, old := range []struct {
 		level     uint32
-		version   byte // of the newest snapshots that the release reads
+		version   byte // newest snapshot format that the release can read
 		knowsTTLs bool
 	}{{3, 2, false}, {5, 3, true}} {
 		inCellWithClients(t, old.level, func(t *testing.T, a *alone, visit func() *visitor) {
@@ -38,6 +37,8 @@ func TestContractBackupForAnOlderClient(t *testing.T) {
 			apply(command.Command{Kind: command.KindCreateFor, Session: session, Seq: 2, Principal: anonymousPrincipal, Path: "/timed", TTL: 60_000})
 			apply(command.Command{Kind: command.KindPassTime, Term: 1, Time: 5000, Revision: a.Root().Revision()})
 
+			// If the key with a TTL needs a newer format than the client can read, the member
+			// refuses and counts no backup.
 			_, err := v.save(t, 1, 0, 1<<20)
 			if old.knowsTTLs && (err != nil || counted != 1) || !old.knowsTTLs && (!errors.Is(err, fault.ErrConflict) || counted != 0) {
 				t.Errorf("level %d, a file with a TTL: %v; %d backups counted", old.level, err, counted)

@@ -10,7 +10,8 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// endless is a source that always has another part. during, if set, runs while a part is made.
+// endless is a data source that always has another part. If during is set, it runs while each part
+// is being produced.
 type endless struct {
 	during func()
 	closed int

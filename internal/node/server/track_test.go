@@ -14,7 +14,7 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// withoutLocks is a Member that is not asked how locks stand.
+// withoutLocks is a Member that does not support queries about the state of locks.
 type withoutLocks struct{ *member.Node }
 
 func (withoutLocks) LocksFor(context.Context, string, *wire.LocksCall) (*wire.LocksAnswer, error) {
@@ -72,7 +72,7 @@ func TestClientsTrackOnlyTheirOwnSessions(t *testing.T) {
 	}
 
 	open(7, "alice")
-	publish() // in a snapshot, without its events
+	publish() // drop the events, as if the session had arrived in a snapshot
 	alice.trackedSessions, bob.trackedSessions = map[uint64]bool{}, map[uint64]bool{7: true}
 	g.SnapshotInstalled()
 	if told(bob, 7) {
@@ -85,7 +85,7 @@ func TestClientsTrackOnlyTheirOwnSessions(t *testing.T) {
 func TestOnlyPermanentRefusalsBecomeErrors(t *testing.T) {
 	for _, x := range []struct {
 		err  error
-		want wire.Outcome // 0: an error
+		want wire.Outcome // 0 if appendOutcome must return an error
 	}{
 		{nil, wire.Applied}, {fault.ErrUncertain, wire.Unknown}, {errors.Join(fault.ErrUncertain, fault.ErrOverloaded), wire.Unknown},
 		{fault.ErrOverloaded, wire.Overloaded}, {fault.ErrNoSpace, wire.NoSpace}, {fault.ErrNoLeader, wire.Refused}, {fault.ErrConflict, 0},

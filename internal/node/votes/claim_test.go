@@ -6,20 +6,20 @@ import (
 	"time"
 )
 
-// A node that returns with an empty disk may take over its former place in the cell only if its
-// former self is unreachable and the other voters have a quorum. An operator or the AutoReplace
-// option must also allow it.
+// A node that returns with an empty disk may replace the member with its ID only if that member is
+// unreachable and the other voters have a quorum.
 func TestEmptyNodeReplacesOnlyDeadMember(t *testing.T) {
 	const after = 5 * time.Minute
 	well, dead, away := Liveness{true, time.Hour}, Liveness{false, after}, Liveness{false, after - time.Minute}
+	// An operator (wanted) or the AutoReplace option (after) must also allow the replacement.
 	for _, c := range []struct {
 		name         string
-		a, b, c      Liveness // c's disk is the old one
-		nonvoter     bool     // c
+		a, b, c      Liveness // c is the member to be replaced
+		nonvoter     bool     // whether c is a nonvoter
 		after        time.Duration
 		wanted, back bool
 		in           time.Duration
-		text         string // "" = now
+		text         string // part of the expected refusal; "" if c may be replaced at once
 	}{
 		{"silent for long enough", well, well, dead, false, after, false, false, 0, ""},
 		{"a nonvoter too", well, well, dead, true, after, false, false, 0, ""},

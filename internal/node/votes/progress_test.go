@@ -15,7 +15,7 @@ func TestPromotionOfLaggingNonvoter(t *testing.T) {
 	for _, c := range []struct {
 		name      string
 		heartbeat time.Duration
-		has       func(now time.Duration) time.Duration // the nonvoter has what was committed until then
+		has       func(now time.Duration) time.Duration // the nonvoter has stored all entries committed up to the returned time
 		wanted    time.Duration                         // when the nonvoter is first considered for a vote
 		promoted  bool
 	}{

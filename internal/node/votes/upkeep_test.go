@@ -12,12 +12,16 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/rule"
 )
 
-// tableOf makes a member of each letter, named by its position. The first one leads.
+// tableOf returns a table with one member per letter. A member's ID is its position, and the first
+// member is the Raft leader. A member is on trial until its process has run long enough to count as
+// stable.
 //
-// Voters are T (tried), U (untried), Q (quiet for a moment), S (silent for long), D (dead) and
-// O (dead for longer). Nonvoters are t and u (candidates), r (back for long),
-// n (wants no vote), s (a spare), w (a
-// spare that has waited longer) and d (dead).
+// Voters are T (passed its trial), U (on trial), Q (briefly unreachable), S (unreachable long
+// enough to be demoted), D (dead) and O (dead for longer than D).
+//
+// Nonvoters are t and u (like T and U, and they want a vote), r (like t, but reachable for a long
+// time), n (wants no vote), s (a spare that can replace a dead voter), w (a spare that has waited
+// longer than s) and d (dead).
 func tableOf(letters string, rules Rules) Table {
 	t := Table{Rules: rules, Now: testNow, Leader: "0"}
 	for i, c := range letters {

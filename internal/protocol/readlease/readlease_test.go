@@ -10,7 +10,7 @@ import (
 	"github.com/chubbygo/chubby/internal/base/clock"
 )
 
-// over reports how long it takes until f returns.
+// over calls f and returns how long the call took.
 func over(t *testing.T, f func(context.Context) error) time.Duration {
 	t.Helper()
 	start := time.Now()
@@ -81,7 +81,7 @@ func TestVoterRefusesUnsafePromises(t *testing.T) {
 }
 
 // A follower that promised not to vote during the Raft leader's read lease may vote as soon as the
-// leader gives up that lease. Giving up an earlier lease has no such effect.
+// leader gives up that lease.
 func TestReleaseEndsOnlyEarlierPromises(t *testing.T) {
 	for _, c := range []struct {
 		name        string
@@ -90,6 +90,7 @@ func TestReleaseEndsOnlyEarlierPromises(t *testing.T) {
 	}{
 		{"the newest round", 5, 7, true},
 		{"a later round that asked nobody here", 5, 8, true},
+		// Giving up an earlier lease does not end the promise.
 		{"an earlier round", 5, 6, false},
 		{"a leader of the past", 4, 100, false},
 		{"a later leader", 6, 1, true},

@@ -12,16 +12,16 @@ import (
 	"time"
 )
 
-// store is an in-memory register with configurable faults.
+// store is an in-memory witness store with configurable faults.
 type store struct {
 	mu                        sync.Mutex
 	value                     []byte
 	version                   int
-	forgets                   bool // it confirms, and writes nothing
-	overwrites, overwritesOld bool // it creates what exists; it does not compare versions
-	late                      bool // it replaces some time after it has compared
+	forgets                   bool // Swap reports success but writes nothing
+	overwrites, overwritesOld bool // Swap lets a create overwrite a value; Swap accepts a stale version
+	late                      bool // Swap is not atomic: it writes some time after it compares
 	down                      bool
-	latency, gap              time.Duration // of each write; the least time between two writes that it looks at
+	latency, gap              time.Duration // duration of each write; writes less than gap apart are throttled
 	lastWrite                 time.Time
 }
 

@@ -59,7 +59,7 @@ func TestPathErrorSuggestsEscaping(t *testing.T) {
 	for _, name := range []string{"a/b", "", ".", "..", "a\x00b", "\xff"} {
 		_, err := CleanPath("/x/"+name+"/y", "local", l)
 		if err == nil && name == "a/b" {
-			err = BadPath("", emptyPartHint) // two parts, and meant as one
+			err = BadPath("", emptyPartHint) // "a/b" is a valid path, so check the hint directly
 		}
 		if !errors.Is(err, fault.ErrBadPath) || !strings.Contains(err.Error(), "escape") {
 			t.Errorf("%q: %v", name, err)

@@ -7,7 +7,7 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// Every Crash message that ParseCrash accepts encodes back to the same bytes.
+// Every report of a crashed process that ParseCrash accepts encodes back to the same bytes.
 func FuzzParseCrash(f *testing.F) {
 	f.Add(wire.AppendCrash(nil, &wire.Crash{Principal: "job", Sessions: []uint64{7, 9}}))
 	f.Add([]byte{0, 0, 0, 0, 255, 255, 255, 255})

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// rewriteAsLevel5 writes the value again as the first release with a witness does: with the fields
-// that it knows.
+// rewriteAsLevel5 rewrites the store's value as the first release with witness support (feature
+// level 5) would, dropping the fields that were added later.
 func rewriteAsLevel5(t *testing.T, r *slot) {
 	t.Helper()
 	var old struct {
@@ -130,8 +130,8 @@ func TestOnlyLaterDisklessCellTakesRegister(t *testing.T) {
 	}
 }
 
-// An invalid register value parses to the zero note, and a node counts as a holder only if the note
-// lists it.
+// An invalid value in the witness store parses as empty, and a node with an empty log counts as up
+// to date only if the value lists that node.
 func FuzzParseNote(f *testing.F) {
 	f.Add([]byte(`{"Cell":"c","Witness":"witness/W","Term":2,"Holders":["a.1","b.1"],"Writes":3,"Acked":{"Term":2,"Index":9}}`))
 	f.Add([]byte(`{"Holders":["a.1"],"Term":"two"}`))

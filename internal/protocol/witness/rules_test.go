@@ -42,7 +42,7 @@ func TestGrantAcksOnlyReplicatedOrSoloEntries(t *testing.T) {
 		term         uint64
 		index, match uint64
 		acked        bool
-		after        uint64 // what the other must have
+		after        uint64 // the last log index that the follower needs to count as caught up
 	}{
 		{"nobody is alone", Grant{}, term, 9, 8, false, 0},
 		{"the other has it", Grant{}, term, 9, 9, true, 0},
@@ -72,8 +72,8 @@ func TestGrantAcksOnlyReplicatedOrSoloEntries(t *testing.T) {
 	}
 }
 
-// When its follower goes down twice in one term, a Raft leader remembers the entries that it
-// committed alone the first time, and does not count the follower as caught up without them.
+// A follower that goes down twice in one term counts as caught up only once it has the entries that
+// the Raft leader committed during the first outage.
 func TestGrantRemembersAcksForWholeTerm(t *testing.T) {
 	var g Grant
 	g.Begin("witness/1", 5)

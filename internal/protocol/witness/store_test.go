@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// delayedSlot is a register whose requests take a set time.
+// delayedSlot is a witness store whose requests take a set time.
 type delayedSlot struct {
 	slot
 	takes time.Duration
@@ -36,8 +36,8 @@ func (r *delayedSlot) Swap(ctx context.Context, version string, value []byte) er
 	return r.slot.Swap(ctx, version, value)
 }
 
-// A node learns from routine reads that the witness store is slow and raises its timeout, so that a
-// later request to continue without the other node succeeds at the first attempt.
+// A node raises its timeout when routine reads of the witness store are slow, so that its first
+// request to lead alone succeeds.
 func TestClaimSucceedsAtOnceAfterSlowReads(t *testing.T) {
 	for _, takes := range []time.Duration{3 * time.Second, 9 * time.Second} {
 		t.Run(takes.String(), func(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// deaf is a register whose Load ignores its context and blocks until shut is closed.
+// deaf is a witness store whose Load ignores its context and blocks until shut is closed.
 type deaf struct {
 	slot
 	shut chan struct{}

@@ -12,7 +12,7 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// raised gives a state of a level.
+// raised returns a state that has been raised to the given feature level.
 func raised(t *testing.T, level uint32) *state.State {
 	t.Helper()
 	m := state.NewMachine(state.New("c", 1))

@@ -12,33 +12,34 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// A watch receives exactly the events for its path, or ErrLagged if some were lost. The test mixes
-// random watches, leader changes and snapshots, and compares with a full list of events.
+// A watch receives exactly the events for its path, or ErrLagged if some were lost.
 func TestWatchHubModel(t *testing.T) {
+	// Each run mixes random watches, leader changes and snapshots, and compares what the watches
+	// return with a full list of events.
 	for seed := range uint64(200) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { hubModel(t, rand.New(rand.NewPCG(seed, 0))) })
 	}
 }
 
-// modelWatch is a watch and what it is to give.
+// modelWatch is a watch together with the model's record of what the watch must return.
 type modelWatch struct {
 	*Watch
-	next    uint64 // first revision that it has not given
-	leaders int    // changes that it was not told of
+	next    uint64 // first revision that the watch has not returned yet
+	leaders int    // leader changes that the watch has not reported yet
 	jumped  bool
-	found   []state.Event // a copy of what it found last, which stays until it looks again
+	found   []state.Event // a copy of Found, which must not change until the next Poll
 }
 
 func hubModel(t *testing.T, rng *rand.Rand) {
 	const limit = 30 * (eventOverheadBytes + 8)
 	h := NewHub(1, limit)
 	paths := []string{"/", "/a", "/a/b", "/a/b/c", "/a/bb", "/ab", "/a/b/c/d"}
-	var all []state.Event // everything since the last snapshot
-	var base uint64       // its revision
+	var all []state.Event // all events since the last snapshot
+	var base uint64       // the revision of the last snapshot
 	var watches []*modelWatch
 	revision := uint64(1)
 
-	// oldest gives the oldest revision that is remembered whole.
+	// oldest returns the oldest revision whose events are all still in the hub's history.
 	oldest := func() uint64 {
 		size, r := int64(0), revision+1
 		for _, e := range slices.Backward(all) {
@@ -66,8 +67,8 @@ func hubModel(t *testing.T, rng *rand.Rand) {
 			w.found = slices.Clone(w.Found)
 			switch due := want(w); {
 			case err != nil:
-				// It may lag only if something was forgotten that it was to give, or of the past
-				// that it had not looked through.
+				// Unless it missed a snapshot, the watch may lag only if the history has dropped an
+				// event that was due, or older events that the watch had yet to scan.
 				forgotten := len(due) > 0 && due[0].Revision < oldest() || w.past < w.pastEnd && w.next < oldest()
 				if !errors.Is(err, fault.ErrLagged) || !w.jumped && !forgotten {
 					t.Fatalf("watch of %+v at %d: %v; due %v, remembered from %d", w.topic.key, w.next, err, due, oldest())
@@ -104,13 +105,13 @@ func hubModel(t *testing.T, rng *rand.Rand) {
 				return true
 			}
 			if rng.IntN(4) == 0 {
-				return true // the loop's body takes its time
+				return true // simulate a slow consumer by leaving events unread
 			}
 		}
 	}
 	for range 400 {
 		switch n := rng.IntN(20); {
-		case n < 9: // a batch of some revisions
+		case n < 9: // publish a batch of up to three revisions
 			var batch []state.Event
 			for range rng.IntN(4) {
 				revision++
@@ -129,7 +130,7 @@ func hubModel(t *testing.T, rng *rand.Rand) {
 				}
 			}
 			h.Publish(revision, batch)
-			clear(batch) // its room is used again
+			clear(batch) // the real caller reuses the slice, so the hub must not keep it
 		case n < 12:
 			key := Key{paths[rng.IntN(len(paths))], rng.IntN(2) == 0}
 			from := uint64(0)
@@ -157,7 +158,7 @@ func hubModel(t *testing.T, rng *rand.Rand) {
 		case n == 17 && len(watches) > 0:
 			i := rng.IntN(len(watches))
 			watches[i].Close()
-			watches[i].Close() // the loop and its ctx may both end it
+			watches[i].Close() // the consumer and its cancelled context may both close the watch
 			watches = slices.Delete(watches, i, i+1)
 		case n == 18:
 			h.LeaderChanged()
@@ -169,9 +170,10 @@ func hubModel(t *testing.T, rng *rand.Rand) {
 			h.SnapshotInstalled(revision)
 			all, base = nil, revision
 			for _, w := range watches {
-				// One that has all up to the snapshot's revision missed nothing.
+				// A watch that has returned everything up to the snapshot's revision has missed
+				// nothing.
 				w.jumped = w.jumped || w.Done < revision
-				if rng.IntN(3) == 0 { // an observer reads the state and goes on
+				if rng.IntN(3) == 0 { // simulate a consumer that rereads the state and resumes the watch
 					w.Rejoin()
 					w.next, w.jumped, w.leaders = revision+1, false, 0
 				}
@@ -299,7 +301,7 @@ func TestWatchFromSnapshotStateMissesNothing(t *testing.T) {
 // When a large tree is deleted at once, watches on other paths miss nothing, and watches on the
 // tree get all events or ErrLagged.
 func TestLargeDeleteLagsOnlyItsOwnWatches(t *testing.T) {
-	const room = 100 // events
+	const room = 100 // capacity of the history, in events
 	for _, entries := range []int{room - 10, room + 10} {
 		h := NewHub(1, room*(eventOverheadBytes+8))
 		watch := func(key Key, from uint64) *Watch {
@@ -310,7 +312,7 @@ func TestLargeDeleteLagsOnlyItsOwnWatches(t *testing.T) {
 			return w
 		}
 		other, tree, above := watch(Key{"/other", false}, 0), watch(Key{"/t", true}, 0), watch(Key{"/", true}, 0)
-		const at = 32 // revision of the burst
+		const at = 32 // revision at which the tree is deleted
 		for revision := uint64(2); revision < at; revision++ {
 			h.Publish(revision, []state.Event{{Kind: state.Modified, Path: "/other", Revision: revision}})
 		}
