@@ -13,7 +13,7 @@ import (
 	"github.com/chubbygo/chubby/recipes"
 )
 
-// leads gives the electors that say they lead.
+// leads returns the indexes of the electors that report being the leader.
 func leads(electors []*recipes.Elector) (list []int) {
 	for i, e := range electors {
 		if e.IsLeader(context.Background()) == nil {
@@ -23,8 +23,8 @@ func leads(electors []*recipes.Elector) (list []int) {
 	return list
 }
 
-// Exactly one of three Electors leads. The next Elector takes over at once after Close, and after
-// one lease if the leader crashes.
+// Exactly one of three Electors leads, and another takes over promptly after the leader closes, or
+// within 20 s after the leader crashes.
 func TestElectorFailsOverOnCloseAndCrash(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
@@ -63,13 +63,15 @@ func TestElectorFailsOverOnCloseAndCrash(t *testing.T) {
 		}
 		second := one("after Close", time.Second)
 		cell.Crash(second)
-		electors[second] = electors[first] // a dead process is asked by nobody
+		// A crashed process cannot be asked whether it leads, so replace its Elector with the closed
+		// Elector.
+		electors[second] = electors[first]
 		one("after a crash", 20*time.Second)
 	})
 }
 
-// If an Elector cannot campaign because its path is below a file, IsLeader returns that error, and
-// the Elector retries with backoff until the file is deleted.
+// An Elector whose path is below a file reports that error through IsLeader, and retries with
+// backoff until the file is deleted.
 func TestElectorRetriesRefusedCampaign(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Leader().Client

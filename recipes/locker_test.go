@@ -71,8 +71,7 @@ func TestLockerRunsJobOncePerInterval(t *testing.T) {
 	})
 }
 
-// A Locker rejects invalid arguments such as an empty job name. It also still lets a job run if the
-// stored time of the job's last run is far in the future.
+// A Locker rejects invalid arguments such as an empty job name.
 func TestLockerRejectsInvalidArguments(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Leader().Client
@@ -89,6 +88,7 @@ func TestLockerRejectsInvalidArguments(t *testing.T) {
 		_, err = k.Lock(t.Context(), "")
 		wantErr(t, err, chubby.ErrBadOptions)
 
+		// The job can still run if the stored time of its last run is far in the future.
 		_, err = c.Set(within(t, time.Minute), "/jobs/x", []byte("99999999999999"))
 		must(t, err)
 		l, err := k.Lock(within(t, time.Minute), "x")
@@ -158,7 +158,9 @@ func TestLockerRunCountsOnlySuccess(t *testing.T) {
 			cell.Partition([]int{1}, []int{0, 2})
 			<-ctx.Done()
 			time.Sleep(10 * time.Second)
-			must(t, run(0, false, nil)) // this one has not ended
+			// Process 1 has lost the lock, but its unfinished run still keeps process 0 from running the
+			// job.
+			must(t, run(0, false, nil))
 			cell.Heal()
 			time.Sleep(10 * time.Second)
 			return context.Cause(ctx)

@@ -29,8 +29,8 @@ func waitReady(t *testing.T, cell *chubbytest.Cell) {
 	}
 }
 
-// replaceCell restarts all replicas empty, so that revisions begin again. Remote clients cannot
-// reach the new cell until cell.Heal.
+// replaceCell restarts all replicas without their data, so that they bootstrap a new cell whose
+// revisions start over. Remote clients cannot reach the new cell until cell.Heal.
 func replaceCell(t *testing.T, cell *chubbytest.Cell) {
 	t.Helper()
 	for i := range 3 {
@@ -81,8 +81,8 @@ func TestUpdateDoesNotChangeMemberOfNewCell(t *testing.T) {
 	})
 }
 
-// If the cell is replaced while a job is running and the job then fails, Locker keeps the new
-// cell's record that another process has completed the job.
+// A job that fails after its cell was replaced does not erase the new cell's record that another
+// process has completed the job.
 func TestFailedRunKeepsRecordOfNewCell(t *testing.T) {
 	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx, remote := within(t, 2*time.Minute), cell.Dial()
@@ -116,7 +116,7 @@ func TestLeaveDoesNotReportRoundOfNewCell(t *testing.T) {
 			b, err := recipes.NewDoubleBarrier(c, "/svc/stage", 2)
 			must(t, err)
 			first := enter(t, b)
-			time.Sleep(time.Second) // both cells get the same writes in the same order
+			time.Sleep(time.Second) // fix the order of the writes, so that it is the same in both cells
 			second := enter(t, b)
 			return first.wait(t), second.wait(t)
 		}

@@ -20,8 +20,8 @@ type floor struct {
 	t  *testing.T
 	mu struct {
 		sync.Mutex
-		busy map[string]string // part to instance
-		last map[string]uint64 // part to the newest generation
+		busy map[string]string // by part: the instance that is working on it
+		last map[string]uint64 // by part: the generation of the newest fencing token
 		runs int
 	}
 }
@@ -32,7 +32,9 @@ func newFloor(t *testing.T) *floor {
 	return f
 }
 
-// work is what an instance does with a part. It takes a while to notice the end of its context.
+// work returns the function that instance id runs for each part. The function fails the test if the
+// part is already in use or the fencing token is outdated. It returns 50 ms after its context is
+// cancelled, so that a premature handover is noticed.
 func (f *floor) work(id string) func(context.Context, string, chubby.Sequencer) error {
 	return func(ctx context.Context, part string, s chubby.Sequencer) error {
 		f.mu.Lock()
@@ -54,21 +56,21 @@ func (f *floor) work(id string) func(context.Context, string, chubby.Sequencer) 
 	}
 }
 
-// runs counts the calls of functions.
+// runs returns how many calls of the work functions have started.
 func (f *floor) runs() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.mu.runs
 }
 
-// settled wants every part to be worked on by the instance that Owners names, and returns how many
-// each one has.
+// settled checks that every part is being worked on by the instance that Owners names. It returns
+// the number of parts of each instance.
 func (f *floor) settled(s *recipes.Shards, parts int) map[string]int {
 	f.t.Helper()
 	return f.settledBut(s, parts, "")
 }
 
-// settledBut does so for all parts but one.
+// settledBut is like settled, but does not require any work on the part named but.
 func (f *floor) settledBut(s *recipes.Shards, parts int, but string) map[string]int {
 	f.t.Helper()
 	owners, err := s.Owners(within(f.t, time.Minute))
@@ -94,7 +96,7 @@ func mustShards(t *testing.T, c *chubby.Client, parts int) *recipes.Shards {
 	return s
 }
 
-// even wants instances of one weight to have the same number of parts, or one more.
+// even checks that the parts are spread evenly: the instances' counts differ by at most one.
 func even(t *testing.T, counts map[string]int, instances, parts int) {
 	t.Helper()
 	if len(counts) != min(instances, parts) {
@@ -127,7 +129,8 @@ func TestShardsKeepOneOwnerThroughFaults(t *testing.T) {
 			go func() { p.done <- s.Run(ctx, recipes.Instance{ID: id}, floor.work(id)) }()
 			running[i] = p
 		}
-		// stop waits for an instance to end, of itself if its node has died.
+		// stop cancels instance i and waits for its Run to return want. If want is ErrClosed, the
+		// instance's node has crashed, so Run must return without being cancelled.
 		stop := func(i int, want error) {
 			if !errors.Is(want, chubby.ErrClosed) {
 				running[i].stop()
@@ -159,7 +162,7 @@ func TestShardsKeepOneOwnerThroughFaults(t *testing.T) {
 					stop(i, context.Canceled)
 					start(i)
 				}
-			case 1: // their leases end here before they end in the cell
+			case 1: // the isolated instances see their leases expire before the cell reassigns their parts
 				cell.Partition([]int{node}, []int{(node + 1) % 3, (node + 2) % 3})
 				time.Sleep(20 * time.Second)
 				cell.Heal()
@@ -231,7 +234,7 @@ func TestShardsRunHandsOverPartsOnError(t *testing.T) {
 		if n := len(floor.settledBut(other, 10, "9")); n != 1 {
 			t.Errorf("%d instances have parts", n)
 		}
-		if n := calls.Load(); n != 1 && n != 2 { // it may have moved
+		if n := calls.Load(); n != 1 && n != 2 { // part 9 runs again if it moved away and back
 			t.Errorf("a function that was done was called %d times", n)
 		}
 		for owners, err := range other.Watch(ctx) {
@@ -259,7 +262,7 @@ func TestShardsInstanceRejoinsAfterFullDisk(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		floor.settled(s, 3)
 		cell.Partition([]int{0}, []int{1, 2})
-		time.Sleep(20 * time.Second) // its lease is over
+		time.Sleep(20 * time.Second) // let the instance's lease expire
 		free := func(bytes int64) {
 			for i := range 3 {
 				cell.SetFree(i, bytes)

@@ -36,7 +36,7 @@ func TestWatcherUpdateNotifiesOtherWatchers(t *testing.T) {
 		if a, b, c := calls[0].Load(), calls[1].Load(), calls[2].Load(); a != 3 || b != 0 || c != 3 {
 			t.Errorf("3 updates of the second: %d, %d and %d calls", a, b, c)
 		}
-		// One that was cut off hears of it afterwards.
+		// A Watcher that is cut off during an update gets its callback after the partition heals.
 		cell.Partition([]int{2}, []int{0, 1})
 		must(t, watchers[0].Update())
 		settle()
@@ -77,7 +77,7 @@ func TestWatcherUpdateIsDeliveredAfterOutage(t *testing.T) {
 		}
 		time.Sleep(5 * time.Minute)
 		must(t, other.SetUpdateCallback(func(who string) {
-			if who != "" { // that some may have been missed is told as well
+			if who != "" { // ignore the callback with "", which only says that updates may have been missed
 				calls.Add(1)
 			}
 		}))

@@ -26,7 +26,7 @@ func TestExpiryIsThatOfPresentedCertificate(t *testing.T) {
 
 	given, fault := until(3), error(nil)
 	conf := &tls.Config{
-		Certificates:         []tls.Certificate{until(1)}, // nobody is shown it
+		Certificates:         []tls.Certificate{until(1)}, // never presented, so its expiry is ignored
 		GetCertificate:       func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &given, fault },
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &given, fault },
 	}

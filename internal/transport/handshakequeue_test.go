@@ -7,13 +7,13 @@ import (
 	"testing/synctest"
 )
 
-// A node handles the handshakes of incoming connections in arrival order, but lets cell members
-// skip the queue and keeps any one host from taking all the capacity.
+// A node starts the handshakes of incoming connections in arrival order, except that cell members
+// skip the queue and no host may take every slot.
 func TestHandshakesRunInArrivalOrder(t *testing.T) {
 	for name, c := range map[string]struct {
-		come  string // hosts, in order; m is that of a member
-		leave string // those who have a slot and leave, one after the other
-		want  string // who got one, in order
+		come  string // the hosts that connect, in order; m is a member's host
+		leave string // the hosts that then release a slot, in order
+		want  string // the connections that got a slot, in order; a2 is the second from host a
 	}{
 		"free slots":                     {"a b c", "", "a1 b1 c1"},
 		"a crowd of hosts waits in line": {"a b c d e f", "a b", "a1 b1 c1 d1 e1 f1"},
@@ -57,8 +57,8 @@ func TestHandshakesRunInArrivalOrder(t *testing.T) {
 	}
 }
 
-// When too many incoming connections wait for a handshake, a node drops one from the host that has
-// the most connections waiting.
+// When too many incoming connections wait for a handshake, a node drops a connection of the host
+// that has the most waiting.
 func TestFullQueueDropsBusiestHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHandshakeQueue(1)

@@ -22,7 +22,7 @@ func TestMissingNamesOnlyUnreachableMembers(t *testing.T) {
 		t.Errorf("before anybody was asked: %v", err)
 	}
 	for id, addr := range map[raft.ServerID]raft.ServerAddress{y.cfg.Server: y.LocalAddr(), "n3.a": "n3:1", "n5.a": "n5:1"} {
-		// Whether it votes does not matter: what counts is that it was asked.
+		// The outcome of the vote does not matter. The request only makes x try to reach the server.
 		_ = x.RequestVote(id, addr, &raft.RequestVoteRequest{RPCHeader: headerOf(x), Term: 1}, &raft.RequestVoteResponse{})
 	}
 	err := x.Missing()

@@ -12,8 +12,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A node neither requests nor casts a Raft vote while the lease for local reads that it granted to
-// the old leader is still running. Pre-votes are not delayed.
+// A node neither requests nor casts a Raft vote until its promise to the old leader expires,
+// because that leader serves local reads meanwhile.
 func TestVotesWaitForReadLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, clock := memnet.New(), clock.Time()
@@ -41,6 +41,7 @@ func TestVotesWaitForReadLeases(t *testing.T) {
 			go func() {
 				_ = a.RequestPreVote("n2.a", raft.ServerAddress(b.Addr()), &raft.RequestPreVoteRequest{RPCHeader: headerOf(a)}, new(raft.RequestPreVoteResponse))
 			}()
+			// A pre-vote is not delayed.
 			next(0).Respond(&raft.RequestPreVoteResponse{}, nil)
 			go vote()
 			rpc := next(100 * time.Millisecond)
@@ -58,7 +59,7 @@ func TestVotesWaitForReadLeases(t *testing.T) {
 		if err := a.Close(); err != nil {
 			t.Error(err)
 		}
-		time.Sleep(time.Second) // until the voter has noticed
+		time.Sleep(time.Second) // let n2 notice that the candidate has disconnected
 		if promise(ours, time.Millisecond) {
 			t.Error("promised while a vote is decided for which nobody waits any more")
 		}

@@ -63,7 +63,7 @@ func TestLookupOutlivesItsCaller(t *testing.T) {
 	})
 }
 
-// closed is a connection that reports its address on ended when it is closed.
+// closed is a connection whose Close sends its address to the channel ended.
 type closed struct {
 	net.Conn
 	ended chan string
@@ -78,7 +78,7 @@ func TestDialUsesFirstAddressThatConnects(t *testing.T) {
 	refused := errors.New("refused")
 	for _, test := range []struct {
 		name  string
-		addrs []string // what each does
+		addrs []string // each address is named after how it responds to a dial
 		want  string
 		after time.Duration
 	}{
@@ -121,7 +121,8 @@ func TestDialUsesFirstAddressThatConnects(t *testing.T) {
 			})
 		})
 	}
-	synctest.Test(t, func(t *testing.T) { // both answer, the first too late
+	// Both addresses connect, but the first connects too late, so its connection must be closed.
+	synctest.Test(t, func(t *testing.T) {
 		ended := make(chan string, 2)
 		conn, err := dialStaggered(t.Context(), []string{"a", "b"}, func(_ context.Context, addr string) (net.Conn, error) {
 			time.Sleep(map[string]time.Duration{"a": time.Second, "b": 100 * time.Millisecond}[addr])
@@ -176,8 +177,8 @@ func TestResolveReturnsOneAddressPerMachine(t *testing.T) {
 	}
 }
 
-// While a DNS server hangs, Resolve sends only one query, returns at the caller's deadline, and
-// uses the late response in a later call.
+// While a DNS server hangs, Resolve returns at each caller's deadline without repeating the query,
+// and a later call uses the late response.
 func TestSlowDNSDoesNotBlockResolve(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64

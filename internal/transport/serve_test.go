@@ -27,7 +27,7 @@ func TestBurstOfConnectionsIsServed(t *testing.T) {
 				t.Fatal(err)
 			}
 			go func() {
-				time.Sleep(time.Second) // a busy machine needs it for the rest
+				time.Sleep(time.Second) // a busy machine is slow to send the rest of the hello
 				_, _ = c.Write(hello[1:])
 				if w, err := wire.ReadWelcome(c); err == nil && w.Fault == nil {
 					served.Add(1)

@@ -15,9 +15,9 @@ func TestLostEntriesAreToldFromTruncation(t *testing.T) {
 	p.commitAsLeader.Store(4)
 	for _, c := range []struct {
 		name     string
-		term     uint64 // in which this node leads
-		answers  uint64 // the term of the answer
-		ends     uint64 // the log that it tells of
+		term     uint64 // the term in which this node leads
+		answers  uint64 // the term in the follower's response
+		ends     uint64 // the last log index in the follower's response
 		expected bool
 	}{
 		{"it has everything", 3, 3, 10, false},
@@ -33,7 +33,7 @@ func TestLostEntriesAreToldFromTruncation(t *testing.T) {
 	}
 }
 
-// raftInTerm is a raft of which only the term is known.
+// raftInTerm is a fake raft that implements only CurrentTerm.
 type raftInTerm struct {
 	raftView
 	term uint64
@@ -51,7 +51,7 @@ func TestCommittedEntriesAreOwedInLaterTerms(t *testing.T) {
 	p.t.commitIndex.Store(7)
 	p.recordAck(3, 9, 3, true)
 	r.term = 4
-	p.t.commitIndex.Store(20) // other entries, of the leader of term 4
+	p.t.commitIndex.Store(20) // the leader of term 4 has committed different entries
 	p.recordAck(3, 10, 3, true)
 	if got := p.knownLastIndex(5); got != 7 {
 		t.Errorf("the peer owes entries up to %d, want 7", got)
@@ -61,7 +61,7 @@ func TestCommittedEntriesAreOwedInLaterTerms(t *testing.T) {
 // A follower detects when incoming log entries have Raft terms that are impossible given the last
 // entry of its snapshot.
 func TestAppendThatContradictsSnapshotIsDetected(t *testing.T) {
-	const index, term = 10, 3 // the end of the snapshot
+	const index, term = 10, 3 // the last entry in the snapshot
 	for _, c := range []struct {
 		name           string
 		prev, prevTerm uint64

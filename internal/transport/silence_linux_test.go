@@ -9,10 +9,10 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// A stream stays open and its call succeeds while the peer process stalls for twice the timeout, as
-// long as the peer's kernel acknowledges data. Only real sockets acknowledge, so the test runs in
-// real time.
+// A call succeeds although the peer process stalls for twice the connection's timeout, as long as
+// the peer's kernel acknowledges data.
 func TestStreamOutlastsBusyProcess(t *testing.T) {
+	// The test runs in real time, because only real sockets acknowledge data.
 	t.Parallel()
 	var busy hook.Gate
 	patient := func(c *Config) {
@@ -22,7 +22,8 @@ func TestStreamOutlastsBusyProcess(t *testing.T) {
 	b := newTestTransport(t, nil, "b", func(c *Config) { patient(c); c.Gate = &busy })
 	meet(a, b)
 	b.Handle(kindEcho, echo)
-	for opening := time.Now(); ; time.Sleep(10 * time.Millisecond) { // A slow machine may need several dials.
+	// Retry the first call, because a slow machine may need several dials.
+	for opening := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 		if _, err := a.Call(t.Context(), b.cfg.Server, kindEcho, nil); err == nil {
 			break
 		} else if time.Since(opening) > time.Minute {

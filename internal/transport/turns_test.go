@@ -65,7 +65,7 @@ func TestClientKeepsOnlyFirstHandshakeThatStarts(t *testing.T) {
 		if o := <-got[1]; o.err == nil {
 			t.Error("two streams")
 		}
-		time.Sleep(helloTimeout - time.Second) // a busy member
+		time.Sleep(helloTimeout - time.Second) // the member is busy, and sends the rest late
 		_, _ = members[0].Write(welcome[1:])
 		if o := <-got[0]; o.err != nil {
 			t.Errorf("what was begun ended: %v", o.err)
@@ -73,8 +73,8 @@ func TestClientKeepsOnlyFirstHandshakeThatStarts(t *testing.T) {
 	})
 }
 
-// A node computes only a few TLS handshakes of clients at a time, so that raft gets CPU. The
-// handshake of a member skips that queue.
+// A node limits how many clients' TLS handshakes it computes at once, but lets a member's handshake
+// skip that queue.
 func TestHandshakeCPUIsLimitedExceptForMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const crowd, computing, took = 20, 2, 10 * time.Millisecond
@@ -89,6 +89,7 @@ func TestHandshakeCPUIsLimitedExceptForMembers(t *testing.T) {
 		}
 		n := memnet.New()
 		x := newTestTransport(t, n, "n2", func(c *Config) { c.Security = mustSecurity(t, conf, nil, "n2") })
+		// The limit exists so that raft still gets CPU time.
 		x.handshakes.cpuSlots = make(chan struct{}, computing)
 		x.handshakes.addMemberHost("member")
 		dial := func(host string) error {
@@ -101,7 +102,7 @@ func TestHandshakeCPUIsLimitedExceptForMembers(t *testing.T) {
 			if c, _, err = client.handshake(c, true); err != nil {
 				return err
 			}
-			_, _ = c.Write(make([]byte, 64)) // which is no hello
+			_, _ = c.Write(make([]byte, 64)) // an invalid hello, so the node closes the connection
 			_, err = c.Read(make([]byte, 1))
 			if err != io.EOF {
 				return err

@@ -19,7 +19,8 @@ type model[S comparable] interface {
 	show(s S) string
 }
 
-// emit receives a successor state and a description of the step, which may refer to i and j.
+// emit receives a successor state and a description of the step. In text, $i and $j stand for the
+// pods with the indexes i and j.
 type emit[S comparable] func(to S, fault bool, text string, i, j int)
 
 // outcome is the result of a search.
@@ -89,7 +90,8 @@ func (v *visited[S]) find(s S) (n int32, fresh bool) {
 
 // trapped returns the first state from which no good state is reachable, or -1.
 func trapped[S comparable](m model[S], states []S, from, to []int32) int32 {
-	begin := make([]int32, len(states)+1) // by state: where its incoming steps begin in back
+	// The predecessors of state s are back[begin[s]:begin[s+1]].
+	begin := make([]int32, len(states)+1)
 	for _, s := range to {
 		begin[s+1]++
 	}

@@ -11,8 +11,8 @@ import (
 )
 
 // This file models a bootstrapped cell: Raft's elections, entries and membership changes, while
-// disks are lost and replaced by empty ones. Servers 0, 1 and 2 are the first disks of a, b and c.
-// Servers 3 and 4 are replacements.
+// disks are lost and replaced by empty ones. Servers 0, 1 and 2 are the first disks of the pods a,
+// b and c. Servers 3 and 4 are replacements.
 
 const (
 	serversMost = 5
@@ -20,8 +20,8 @@ const (
 	termsMost   = 3
 )
 
-// entry is a log entry. The high byte is the term, and the low byte is the kind: 0 for a barrier, 1
-// for a write, or voters.
+// entry is a log entry. The high byte is the term. The low byte is the kind: 0 for a barrier,
+// aWrite for a write, or voters for a membership change.
 type entry uint16
 
 const (
@@ -63,7 +63,7 @@ type server struct {
 	there  bool
 	pod    uint8
 	term   uint8
-	vote   uint8 // 1 + the server; 0 = none
+	vote   uint8 // 1 + the index of the server that got the vote; 0 = none
 	log    book
 	backed uint8 // one bit for each vote received in this term; 0 = not a candidate
 }
@@ -71,18 +71,18 @@ type server struct {
 // termLeader is the leader of one term. Every message that it sends is a prefix of its log, so the
 // log stands for all its messages, including late and duplicated ones.
 type termLeader struct {
-	leader uint8 // 1 + the server; 0 = none
+	leader uint8 // 1 + the index of the server; 0 = none
 	leads  bool  // the server still believes that it is the leader
 	log    book
 	has    [serversMost]uint8 // how much of the log each server has acknowledged
-	done   uint8              // how much is committed
+	done   uint8              // the commit index
 }
 
 // cellState is one state of the voting model.
 type cellState struct {
 	server [serversMost]server
 	terms  [termsMost + 1]termLeader
-	safe   book           // what was committed, and so perhaps acknowledged
+	safe   book           // the committed entries, which a client may have seen acknowledged
 	since  [logMost]uint8 // by entry: the first term in which it was committed
 	writes uint8
 	lost   uint8
@@ -97,7 +97,7 @@ const (
 	lostEntry
 )
 
-// voting is the voting model, with its bounds and mutations.
+// voting is the voting model, with its bounds and mutations (deliberate bugs).
 type voting struct {
 	terms, writes, lost uint8
 	silent              bool // a replaced disk is only unreachable, not lost, and its server keeps running
@@ -355,8 +355,8 @@ func (m voting) offer(s cellState, term uint8, then after) {
 	}
 }
 
-// grants reports whether the product's rule lets a leader replace member old. The leader knows only
-// that the member is unreachable.
+// grants reports whether votes.Claim.Judge lets a leader replace member old, when the voters are v.
+// The leader knows only that the member is unreachable.
 func (s *cellState) grants(v uint8, old int) bool {
 	const after = time.Minute
 	id := func(i int) raft.ServerID { return raft.ServerID(fmt.Sprint(pods[s.server[i].pod], ".", i)) }
@@ -391,7 +391,9 @@ func (voting) bad(s cellState) string {
 	return [...]string{"", "two leaders in one term", "a committed entry is lost"}[s.broken]
 }
 
-func (voting) good(cellState) bool { return true } // the model has too few terms to check liveness, which other tests cover
+// good accepts every state, because the model has too few terms to check liveness. Other tests
+// cover liveness.
+func (voting) good(cellState) bool { return true }
 
 func (voting) show(s cellState) (text string) {
 	for i, v := range s.server {

@@ -6,7 +6,8 @@ import (
 	"testing/synctest"
 )
 
-// runCrashLoop takes one step in a cell of three machines whose candidates have priorities.
+// runCrashLoop runs the named crash-loop step in a cell of three machines whose candidates have
+// priorities. It requires a healthy candidate to take over after each of two crashes.
 func runCrashLoop(t *testing.T, step string, releaseOnCrash bool) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, 4, machines)
@@ -24,13 +25,14 @@ func runCrashLoop(t *testing.T, step string, releaseOnCrash bool) {
 	})
 }
 
-// When the leader crashes and restarts before its lease expires, a healthy standby takes over.
+// When the application leader crashes and restarts before its lease expires, a healthy standby
+// takes over.
 func TestFleetReplacesCrashingLeader(t *testing.T) {
 	runCrashLoop(t, "crash loop", false)
 }
 
-// When the leader crashes and restarts during the wait before its lock is granted again (the
-// lock-delay), a healthy standby takes over.
+// A healthy standby takes over when the application leader crashes and restarts during the wait
+// before its lock is granted again (the lock-delay).
 func TestFleetReplacesCrashingLeaderWithLockDelay(t *testing.T) {
 	runCrashLoop(t, "crash loop with lock-delay", true)
 }

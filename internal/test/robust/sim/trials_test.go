@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// quietly runs a scenario in cells without other faults, until its target situation has occurred
-// the given number of times.
+// quietly simulates the scenario of the given kind in cells without other faults. It tries new
+// seeds until the situation that the scenario provokes has occurred the given number of times.
 func quietly(t *testing.T, kind Kind, times int) {
 	t.Helper()
 	seen := 0
@@ -39,11 +39,11 @@ func TestReadsFinishWhenVotersDieDuringPromotion(t *testing.T) { quietly(t, NewV
 // replacement is ready or reports HEALTHY.
 func TestCellSurvivesReplacingMachinesOneByOne(t *testing.T) { quietly(t, Rolling, 4) }
 
-// While all loggers hang, the cell still elects a new Raft leader, and a holder learns that it has
-// lost its lock before another process gets the lock.
+// While every node's logger hangs, the cell still elects a new Raft leader, and a lock holder
+// learns of its loss before another process acquires the lock.
 func TestBlockedLoggersDoNotStopFailover(t *testing.T) { quietly(t, Loggers, 2) }
 
-// When DNS lookups take 5 s, a new client still finds the cell and a restarted member is back soon.
+// When DNS lookups take 5 s, a new client still finds the cell and a restarted member soon rejoins.
 func TestSlowDNSDoesNotBlockDialOrRestart(t *testing.T) { quietly(t, Names, 2) }
 
 // A member that cannot reach the Raft leader directly keeps working through the other members.
@@ -52,8 +52,8 @@ func TestMemberWorksWithoutDirectLinkToLeader(t *testing.T) { quietly(t, Line, 2
 // A remote client with a short lease keeps its lock when the member that it is connected to stalls.
 func TestClientKeepsLockWhenItsMemberStalls(t *testing.T) { quietly(t, Silence, 2) }
 
-// After all members close at once and restart, their locks are free as soon as there is a Raft
-// leader.
+// After all members shut down together and restart, the locks that they held are free as soon as a
+// Raft leader is elected.
 func TestLocksAreFreeAfterAllMembersRestart(t *testing.T) { quietly(t, Deploy, 2) }
 
 // The members do not wait forever for a Raft leader whose heartbeats arrive but whose large
