@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// The store keeps its list of ended sessions across a restart, and clears the list when the cell
-// starts a new epoch.
+// The store remembers across a restart which client sessions have been closed, until the cell is
+// recovered or restored.
 func TestEndedSessionsSurviveRestart(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)

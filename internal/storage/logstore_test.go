@@ -34,7 +34,7 @@ func TestFirstEntriesAfterSnapshot(t *testing.T) {
 		trans.ask(t, &raft.AppendEntriesRequest{RPCHeader: head, Term: 1, PrevLogEntry: 300, PrevLogTerm: 1, Entries: entries(301, 303, 1)}, nil)
 		wantLog(t, s, 301, 303, constant(1))
 		_ = r.Shutdown().Error()
-		time.Sleep(time.Minute) // lets raft's last timers go
+		time.Sleep(time.Minute) // let Raft's remaining timers fire
 		wantLog(t, p.reopen(t, s), 301, 303, constant(1))
 	})
 }

@@ -14,9 +14,9 @@ import (
 )
 
 // No store operation causes a major page fault in memory-mapped files, because such a fault can
-// stall the whole process. The test evicts the files from the page cache and counts the faults of
-// its thread.
+// stall the whole process.
 func TestStoreCallsCauseNoMajorPageFaults(t *testing.T) {
+	// The test evicts the files from the page cache, and counts the faults of this thread.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	dir := t.TempDir()
@@ -24,8 +24,9 @@ func TestStoreCallsCauseNoMajorPageFaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = log.Close() }()                                                              // nothing depends on it
-	logDB := (*bbolt.DB)(reflect.ValueOf(log.BoltStore).Elem().FieldByName("conn").UnsafePointer()) // raft-boltdb has no method for it
+	defer func() { _ = log.Close() }() // The test does not depend on the result of Close.
+	// raft-boltdb has no method that returns its database.
+	logDB := (*bbolt.DB)(reflect.ValueOf(log.BoltStore).Elem().FieldByName("conn").UnsafePointer())
 	if err := createEmptySnapFile(filepath.Join(dir, snapFileName)); err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +113,8 @@ func TestStoreCallsCauseNoMajorPageFaults(t *testing.T) {
 			return errors.Join(snaps.retainNewest(), snaps.complete(names[2+try], []byte("x")))
 		},
 	} {
-		// The program may have to fetch pages of its own.
+		// Try up to three times, because a fault may also come from loading the test binary's own
+		// pages.
 		n := int64(1)
 		for try := uint64(0); n > 0 && try < 3; try++ {
 			forget(logDB, log.handle.file)

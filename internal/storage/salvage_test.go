@@ -14,8 +14,8 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// Recovering a damaged data directory keeps the newest readable snapshot and the log up to the
-// first damaged entry. Until recovery completes, Open fails and tells the operator to run Recover.
+// Recovering a damaged data directory keeps the newest readable snapshot, and the log up to the
+// first damaged entry.
 func TestRecoverTakesWhatCanBeRead(t *testing.T) {
 	flip := func(b []byte) []byte { b[len(b)-1] ^= 1; return b }
 	gone := func([]byte) []byte { return nil }
@@ -23,8 +23,8 @@ func TestRecoverTakesWhatCanBeRead(t *testing.T) {
 		table    string
 		key      func(older, newest string) string
 		damage   func([]byte) []byte
-		snapshot string // that counts
-		last     uint64 // entry that is left
+		snapshot string // the snapshot that recovery must use
+		last     uint64 // the index of the last entry that must survive
 	}{
 		"entry behind the snapshots": {tableLog, func(_, _ string) string { return encodeIndexKey(55) }, flip, "newest", 54},
 		"entry that is gone":         {tableLog, func(_, _ string) string { return encodeIndexKey(55) }, gone, "newest", 54},
@@ -44,6 +44,7 @@ func TestRecoverTakesWhatCanBeRead(t *testing.T) {
 			if !p.Disk.Damage(c.table, c.key(older, newest), c.damage) {
 				t.Fatal("there is no such thing")
 			}
+			// Until recovery completes, Open must fail and tell the operator to run Recover.
 			refused := func() {
 				t.Helper()
 				if s, err := Open(p.config()); !errors.Is(err, fault.ErrCorrupt) || !strings.Contains(err.Error(), "Recover") {
@@ -117,7 +118,8 @@ func TestDamagedEntryBelowSnapshotIsDropped(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for i := bytes.Index(b, []byte("entry 45 ")); i >= 0; i = bytes.Index(b, []byte("entry 45 ")) { // old pages have it too
+			// Damage every copy, because bolt's freed pages may contain the entry too.
+			for i := bytes.Index(b, []byte("entry 45 ")); i >= 0; i = bytes.Index(b, []byte("entry 45 ")) {
 				b[i]++
 			}
 			if err := os.WriteFile(path, b, 0o600); err != nil {
@@ -134,8 +136,8 @@ func TestDamagedEntryBelowSnapshotIsDropped(t *testing.T) {
 	})
 }
 
-// A killed node refuses to start if damage to its write-ahead journal may have lost log entries.
-// Recover then keeps the entries that are left.
+// A killed node refuses to start without Recover if damage to its write-ahead journal may have lost
+// log entries.
 func TestOpenRefusesJournalLossThatMayLoseEntries(t *testing.T) {
 	header := func(path string) error {
 		b, err := os.ReadFile(path)
@@ -146,10 +148,10 @@ func TestOpenRefusesJournalLossThatMayLoseEntries(t *testing.T) {
 		return err
 	}
 	for name, c := range map[string]struct {
-		closed bool // before somebody was killed
+		closed bool // the store is closed and reopened before the kill
 		harm   func(path string) error
 		opens  bool
-		left   uint64 // for Recover
+		left   uint64 // the index of the last entry that must survive; 0 for none
 	}{
 		"killed, header damaged":               {false, header, true, 20},
 		"killed, header and note damaged":      {false, func(path string) error { return errors.Join(header(path), os.Remove(path+".newest")) }, false, 20},
@@ -163,7 +165,8 @@ func TestOpenRefusesJournalLossThatMayLoseEntries(t *testing.T) {
 			p := places(t)["dir"]
 			s := p.founded(t)
 			for i := uint64(2); i <= 20; i++ {
-				store1(t, s, entries(i, i, 1)) // each a record of one page, as the founding is
+				// Each entry becomes a one-page journal record, like the bootstrap entry.
+				store1(t, s, entries(i, i, 1))
 			}
 			if c.closed {
 				s = p.reopen(t, s)

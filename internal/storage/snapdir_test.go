@@ -18,7 +18,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/iotrace"
 )
 
-// inOneFile changes snap.db in place, as earlier releases do. They know no other snapshot file.
+// inOneFile changes snap.db in place, as earlier releases do, which keep all snapshots in that
+// file.
 func inOneFile(t *testing.T, p *place, f func(tx *bbolt.Tx) error) {
 	t.Helper()
 	db, err := bbolt.Open(filepath.Join(p.Dir, snapFileName), 0o600, boltOptions())
@@ -124,7 +125,8 @@ func TestDamagedOlderSnapshotFileIsIgnored(t *testing.T) {
 			if name == "newer than snap.db" {
 				id = first
 			}
-			q := kill(t, p) // the mark names no snapshot yet
+			// Kill the store before it records which snapshot the next Open must find (markRecord).
+			q := kill(t, p)
 			older, err := listOlderSnapFiles(q.Dir)
 			if err != nil || len(older) != 1 {
 				t.Fatal(older, err)
@@ -192,7 +194,9 @@ func TestNodeStopsIfItsDirectoryIsReplaced(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			p := places(t)["dir"]
 			s := p.founded(t)
-			if err := os.Rename(p.Dir, p.Dir+".away"); err != nil { // as good as removed, and Windows allows neither
+			// Renaming the directory has the same effect as removing it. Windows allows neither
+			// while the files are open.
+			if err := os.Rename(p.Dir, p.Dir+".away"); err != nil {
 				t.Skip(err)
 			}
 			var theirs string
@@ -227,13 +231,14 @@ func trySnapshot(s *Store, index uint64) error {
 	return k.Close()
 }
 
-// A power cut never loses the last two completed snapshots, even after a failed fsync. The test
-// traces a process that writes snapshots, and simulates a power cut after each sync and rename.
+// A power cut never loses a node's last two completed snapshots, even after a failed fsync.
 func TestSnapshotPowerCut(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("opens a great many directories")
 	}
+	// The test traces a child process that writes snapshots, and simulates a power cut after each
+	// sync and rename.
 	const name = "CHUBBY_SNAPSHOTS"
 	if dir := os.Getenv(name); dir != "" {
 		s := (&place{Config: Config{Dir: filepath.Join(dir, "a"), ID: "n1", Cell: "c"}}).founded(t)
@@ -242,14 +247,14 @@ func TestSnapshotPowerCut(t *testing.T) {
 				_, _ = os.Stdout.Write([]byte{0, byte(index)})
 			}
 		}
-		os.Exit(0) // as if killed
+		os.Exit(0) // exit without closing the store, as if killed
 	}
 	shelf, err := filepath.EvalSymlinks(newPowerCut(t, 0).shelf)
 	if err != nil {
 		t.Fatal(err)
 	}
-	// record runs the process. Its sync of that number fails, counted from the first sync of the
-	// third snapshot.
+	// record runs the child process and returns its file system calls. Sync number fails returns
+	// EIO, counting from the first sync of the third snapshot. If fails is 0, no sync fails.
 	record := func(fails int) (calls []*iotrace.Call) {
 		dir := filepath.Join(shelf, fmt.Sprint("run", fails))
 		if err := os.Mkdir(dir, 0o700); err != nil {
@@ -301,8 +306,8 @@ func TestSnapshotPowerCut(t *testing.T) {
 				cutSnapshots(t, disk, filepath.Join(shelf, "cut"), complete, fmt.Sprintf("sync %d fails, after %s %s", fails, c.Name, c.Path))
 			}
 		}
-		// A failed sync of the new file costs that file. Only one of the directory after the rename
-		// stops the store.
+		// If the sync of a new snapshot file fails, only that snapshot is lost. The store stops
+		// only if the sync of the directory after the rename fails.
 		if i := slices.IndexFunc(calls, func(c *iotrace.Call) bool { return c.Err == syscall.EIO }); i >= 0 {
 			want := []uint64{1, 2, 4}
 			if calls[i-1].Op == iotrace.Rename {
@@ -317,8 +322,8 @@ func TestSnapshotPowerCut(t *testing.T) {
 	}
 }
 
-// cutSnapshots opens what a power failure leaves with each subset of the names that are not synced.
-// The last complete snapshot must be there, and beside it the one before or a newer one.
+// cutSnapshots simulates a power cut for each subset of the unsynced directory changes, and opens
+// the result. The store must have two snapshots, including the last one that completed.
 func cutSnapshots(t *testing.T, disk *iotrace.Disk, dir string, complete []uint64, when string) {
 	t.Helper()
 	for subset, names := 0, 0; subset < 1<<names; subset++ {

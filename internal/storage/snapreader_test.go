@@ -13,7 +13,7 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// crowdedFile fails with EMFILE until the given time.
+// crowdedFile is a snapshot file whose reads fail with EMFILE until the given time.
 type crowdedFile struct {
 	snapFile
 	until time.Time
@@ -26,8 +26,8 @@ func (f crowdedFile) readChunk(id string, number uint64) ([]byte, error) {
 	return f.snapFile.readChunk(id, number)
 }
 
-// A snapshot reader waits for a free file descriptor until a timeout or until the node stops, and
-// the store does not fail.
+// When the process runs out of file descriptors, reading a snapshot waits for a limited time
+// instead of stopping the store.
 func TestSnapshotReadWaitsForFileDescriptor(t *testing.T) {
 	for name, c := range map[string]struct {
 		lasts, stops, waits time.Duration

@@ -9,12 +9,12 @@ import (
 	"github.com/chubbygo/chubby/internal/base/sum"
 )
 
-// A snapshot's checksum is the same for any sizes of the writes. Some hash implementations get this
-// wrong when a write exactly fills their buffer.
+// A snapshot's checksum does not depend on how its data is split into writes.
 func TestSnapshotSumOfPieces(t *testing.T) {
 	p := places(t)["memory"]
 	s := p.founded(t)
 	data := blob(1, 3*testChunk/32*32)
+	// Some hash implementations compute a wrong sum when a write exactly fills their buffer.
 	for first := range 33 {
 		k, err := s.Snapshots().Create(1, uint64(first+1), 1, raft.Configuration{}, 1, nil)
 		if err != nil {

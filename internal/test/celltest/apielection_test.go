@@ -35,7 +35,7 @@ func (e *electionLines) Handle(_ context.Context, r slog.Record) error {
 }
 
 // A node logs a line and updates the chubby_leaderships gauge each time it starts or stops leading
-// an election. Taking an ordinary lock does neither.
+// an election.
 func TestLeadershipIsLoggedAndCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
@@ -59,6 +59,7 @@ func TestLeadershipIsLoggedAndCounted(t *testing.T) {
 			}
 		}
 
+		// An ordinary lock must be neither logged nor counted.
 		if _, err := node.Lock(ctx, "/lock"); err != nil {
 			t.Fatal(err)
 		}
@@ -71,7 +72,8 @@ func TestLeadershipIsLoggedAndCounted(t *testing.T) {
 			t.Errorf("LockInfo has the epoch %d, %v; want that of %v", info.Epoch, err, l.Sequencer())
 		}
 
-		cell.Partition([]int{0}, []int{1}, []int{2}) // so that nobody can end the session
+		// Without a quorum, the cell cannot expire the session.
+		cell.Partition([]int{0}, []int{1}, []int{2})
 		<-l.Context().Done()
 		expect("no longer leading", 0)
 

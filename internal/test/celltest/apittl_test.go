@@ -86,7 +86,7 @@ func apiContents(s *apiCase) {
 	s.is("Children", err, nil)
 	check("Children", list)
 
-	// More than fits one answer.
+	// Add more data than fits into one response.
 	for i := range 7 {
 		path, data := fmt.Sprintf("%s/large%d", s.dir, i), bytes.Repeat([]byte{'a' + byte(i)}, 200<<10)
 		_, err := s.other.Set(s.ctx(), path, data)

@@ -39,17 +39,22 @@ func TestLeaderChangeLeavesNoStaleCache(t *testing.T) {
 		for terms := 1; terms <= 2; terms++ {
 			inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 				for i := range 3 {
-					cell.Skew(i, 20_000) // as if the members were 1 % fast, and the client 1 % slow
+					// This equals the worst allowed drift: the members' clocks run 1% fast, and the
+					// client's clock 1% slow.
+					cell.Skew(i, 20_000)
 				}
 				leader, reader := cell.Leader(), caching(cell)
 				mustSet(t, leader, "/f", "old")
 				cached(t, reader, "/f")
-				wantNow(t, reader, "/other", "") // This fill renews the cache lease.
+				// Caching another key renews the client's cache lease.
+				wantNow(t, reader, "/other", "")
 				cutAllClients(cell)
 				defer cell.Heal()
 				for range terms {
 					time.Sleep(silence / time.Duration(terms))
-					// The leader counts silence only up to its last confirm round.
+					// The leader counts the time without contact to the client only up to the last
+					// moment when a quorum confirmed its leadership. A read triggers such a
+					// confirmation.
 					if _, err := leader.Stat(t.Context(), "/"); err != nil {
 						t.Fatal(err)
 					}

@@ -16,7 +16,7 @@ import (
 func TestChildrenListsInOrderDuringChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
-		const children = 2500 // of three parts
+		const children = 2500 // enough for the listing to need three responses
 		name := func(i int) string { return fmt.Sprintf("/d/%04d", i) }
 		for i := 0; i < children; i += 125 {
 			var ops []chubby.Op
@@ -54,7 +54,7 @@ func TestChildrenListsInOrderDuringChanges(t *testing.T) {
 			if got, err := paths(c, "d", chubby.ListOptions{After: name(1200) + "x"}, nil); err != nil || !slices.Equal(got, want[1201:]) {
 				t.Errorf("%s, from a child that is not there: %d children, %v", who, len(got), err)
 			}
-			// What is there all the time comes once.
+			// A key that exists throughout the listing appears exactly once, despite other changes.
 			got, err := paths(c, "/d", chubby.ListOptions{}, func(i int) {
 				if i%500 != 0 {
 					return

@@ -8,7 +8,7 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// soon is less than any lease, and enough for an election and a write.
+// soon is shorter than any lease, but long enough for a Raft election and a write.
 const soon = 3 * time.Second
 
 // wantFree fails the test unless node i acquires the lock without waiting for a lease to expire.
@@ -53,8 +53,7 @@ func TestClosingAllMembersAtOnceReleasesLocks(t *testing.T) {
 	}
 }
 
-// A node that was closed while the cell had no quorum gets its locks released when it restarts. The
-// lock of a node that crashed stays held until its lease expires.
+// A node that was closed while the cell had no quorum gets its locks released when it restarts.
 func TestCloseWithoutQuorumFreesLockAfterRestart(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -70,6 +69,7 @@ func TestCloseWithoutQuorumFreesLockAfterRestart(t *testing.T) {
 			cell.Restart(i)
 		}
 		wantFree(t, cell, 2, "/closed")
+		// The lock of a node that crashed must stay held until its lease expires.
 		if l, err := cell.Node(2).TryLock(within(t, time.Minute), "/crashed"); err == nil {
 			t.Errorf("the lock of a node that crashed was free before its lease ended: %v", l.Sequencer())
 		}
@@ -81,7 +81,7 @@ func TestClosingOneMemberDoesNotWaitForOthers(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		for i := range 3 {
-			mustSet(t, cell.Node(i), "/x", "1") // a default session
+			mustSet(t, cell.Node(i), "/x", "1") // the write opens the node's default session
 		}
 		alone := others(3, cell.Index(cell.Leader()))[0]
 		start := time.Now()

@@ -66,12 +66,12 @@ func TestMembershipChangeWaitsForPendingChange(t *testing.T) {
 					caller = lead
 				}
 				for _, i := range rest {
-					cell.StallDisk(i) // what is under way stays so
+					cell.StallDisk(i) // keeps the first membership change pending
 				}
 				first := make(chan error, 1)
 				go func() { first <- lead.RemoveMember(context.Background(), "n3") }()
 				time.Sleep(50 * time.Millisecond)
-				const busy = 6 * time.Second // longer than one question to the leader may take
+				const busy = 6 * time.Second // longer than the timeout of one request to the Raft leader
 				time.AfterFunc(busy, func() {
 					for _, i := range rest {
 						cell.Resume(i)

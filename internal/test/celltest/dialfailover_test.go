@@ -66,7 +66,7 @@ func TestWaitingLockIsGrantedWhenMemberIsBehind(t *testing.T) {
 			_, err := c.Lock(t.Context(), "/l")
 			locked <- err
 		}()
-		time.Sleep(time.Second) // it waits
+		time.Sleep(time.Second) // let the client join the lock's queue
 		cell.StallDisk(home)
 		defer cell.Resume(home)
 		mustUnlock(t, held)
@@ -109,7 +109,7 @@ func TestWatchLeavesMemberThatIsBehind(t *testing.T) {
 				}
 			}
 		}()
-		// hears waits for a change, and gives how long it took.
+		// hears waits until the watch reports value, and returns how long that took.
 		hears := func(value string) time.Duration {
 			t.Helper()
 			began := time.Now()
@@ -143,7 +143,7 @@ func TestWatchLeavesMemberThatIsBehind(t *testing.T) {
 type dialCount struct {
 	chubby.Network
 	made *atomic.Int64
-	last *atomic.Value // the address of the last one; nil: nobody asks
+	last *atomic.Value // if not nil, receives the address of the latest successful dial
 }
 
 func (d dialCount) Dial(ctx context.Context, addr string) (net.Conn, error) {
@@ -190,7 +190,9 @@ func TestClientsReconnectToOneMemberFirst(t *testing.T) {
 			})
 		}
 		calls.Wait()
-		time.Sleep(7 * time.Second) // others of a crowd may still wait
+		// Clients must not dial more members yet, because in a large fleet other clients may still
+		// be waiting for their first connection.
+		time.Sleep(7 * time.Second)
 		if n := made.Load(); n > clients*5/4 {
 			t.Errorf("%d clients have made %d connections to work again", clients, n)
 		}
@@ -238,13 +240,15 @@ func TestClientRedialsWhenItsOnlyMemberFreezes(t *testing.T) {
 		silent := slices.Index(addrs, home.(string))
 		cell.Pause(silent)
 		defer cell.Resume(silent)
-		time.Sleep(10 * time.Second) // a KeepAlive comes within 4 s and is given so long, and the question after it 1 s
+		// A client sends a KeepAlive within 4 s and waits up to 4 s for the response. It then
+		// checks the connection, which takes another second.
+		time.Sleep(10 * time.Second)
 		for i := range list {
 			if n := made[i].Load(); last[i].Load() == home && n < 2 {
 				t.Errorf("client %d has had %d connections", i, n)
 			}
 		}
-		time.Sleep(5 * time.Second) // more than a lease in all
+		time.Sleep(5 * time.Second) // in total, the member is frozen for longer than a lease
 		for i, l := range locks {
 			if l.Context().Err() != nil {
 				t.Errorf("client %d has lost its lock", i)
@@ -296,12 +300,13 @@ func TestLockAndWatchSurviveOverloadedMember(t *testing.T) {
 			}
 		}()
 		time.Sleep(time.Second)
-		<-led // nobody
+		<-led // the first event reports that there is no leader
 
 		b.busy.Store(true)
 		a.away.Store(true)
 		b.away.Store(false)
-		if _, err := c.Get(within(t, time.Minute), "/l"); !errors.Is(err, chubby.ErrOverloaded) { // by which the client learns of it
+		// This Get makes the client notice that a has lost the Raft leader, and move to b.
+		if _, err := c.Get(within(t, time.Minute), "/l"); !errors.Is(err, chubby.ErrOverloaded) {
 			t.Errorf("Get at a busy member: %v", err)
 		}
 		time.Sleep(20 * time.Second)
@@ -327,8 +332,8 @@ func TestLockAndWatchSurviveOverloadedMember(t *testing.T) {
 	})
 }
 
-// A remote client that switches members during a write, and is refused by an overloaded member,
-// still gets its next write stored.
+// A remote client's next write is stored even if an overloaded member refused the client while its
+// previous write was failing over.
 func TestRefusedReconnectLosesNoWrite(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
@@ -346,7 +351,9 @@ func TestRefusedReconnectLosesNoWrite(t *testing.T) {
 		}
 		a.late.Store(true)
 		unlocked := make(chan error, 1)
-		go func() { unlocked <- l.Unlock(ctx) }() // older than the write, so that the number of that one can be used again
+		// Keep a call pending that is older than the write, so that the client could reuse the
+		// write's sequence number.
+		go func() { unlocked <- l.Unlock(ctx) }()
 		time.Sleep(10 * time.Millisecond)
 		written := make(chan error, 2)
 		go func() {
@@ -361,7 +368,9 @@ func TestRefusedReconnectLosesNoWrite(t *testing.T) {
 			t.Helper()
 			from.away.Store(true)
 			to.away.Store(false)
-			if _, err := c.Get(within(t, time.Minute), "/k"); err != nil { // by which the client learns of it
+			// This Get makes the client notice that from has lost the Raft leader, and switch
+			// members.
+			if _, err := c.Get(within(t, time.Minute), "/k"); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -34,7 +34,8 @@ func TestClientWithOneDNSNameKeepsLockOnFailover(t *testing.T) {
 			began := time.Now()
 			_, err := c.Set(within(t, time.Minute), "/x", nil)
 			t.Logf("%s: a write took %v", when, time.Since(began))
-			if time.Sleep(3 * time.Second); err != nil || held.GoneReason() != nil { // more than the lease, and less than AutoReplace
+			// Sleep for longer than the lease, but for less than AutoReplace.
+			if time.Sleep(3 * time.Second); err != nil || held.GoneReason() != nil {
 				t.Fatalf("%s: write %v, lock %v", when, err, held.GoneReason())
 			}
 		}

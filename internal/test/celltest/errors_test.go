@@ -15,8 +15,8 @@ import (
 	"github.com/chubbygo/chubby/recipes"
 )
 
-// A call that fails because its context ended includes the context's cause in its error. If that
-// cause is another call's error, such as ErrExists, the failed call must not match ErrExists too.
+// A call that fails because its context was canceled or timed out includes the context's cause in
+// its error.
 func TestErrorsWrapContextCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1)
@@ -29,6 +29,8 @@ func TestErrorsWrapContextCause(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			// The cause is another call's error. The failed calls must not match ErrExists or
+			// ErrUncertain, because those describe the outcome of the other call.
 			sibling := fmt.Errorf("a sibling failed: %w, %w", chubby.ErrExists, chubby.ErrUncertain)
 			waits := func() context.Context {
 				ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, sibling)
@@ -120,8 +122,8 @@ func TestErrorsMatchOneContextError(t *testing.T) {
 	}
 }
 
-// WithLock and Locker.Run return ErrLockLost when the lock is lost and the callback returns only
-// its context's error. Otherwise the caller would mistake the loss for its own shutdown.
+// WithLock and Locker.Run return ErrLockLost when the lock is lost, even if the callback returns
+// only its context's error.
 func TestWithLockReportsLostLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1)
@@ -132,6 +134,7 @@ func TestWithLockReportsLostLock(t *testing.T) {
 			<-ctx.Done()
 			return ctx.Err()
 		}
+		// Without ErrLockLost, the caller would mistake the loss for its own shutdown.
 		check := func(call string, err error) {
 			t.Helper()
 			if !errors.Is(err, chubby.ErrLockLost) || !errors.Is(err, context.Canceled) {
@@ -149,7 +152,7 @@ func TestWithLockReportsLostLock(t *testing.T) {
 		noErr(t, err)
 		check("Locker.Run", errOf(jobs.Run(t.Context(), "report", work)))
 
-		// The program's own shutdown is no loss.
+		// When the program cancels the context itself, WithLock must not report a lost lock.
 		ctx, shutDown := context.WithCancel(t.Context())
 		err = client.WithLock(ctx, "/c", func(ctx context.Context, _ *chubby.Lock) error {
 			shutDown()
@@ -162,7 +165,7 @@ func TestWithLockReportsLostLock(t *testing.T) {
 }
 
 // WithLock returns nil once its callback has succeeded, even if the lock cannot be released right
-// away. An error would make the caller repeat finished work.
+// away.
 func TestWithLockReportsFinishedWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1)
@@ -178,6 +181,7 @@ func TestWithLockReportsFinishedWork(t *testing.T) {
 				return nil
 			})
 			cancel()
+			// An error would make the caller repeat finished work.
 			if err != nil {
 				t.Errorf("%s: %v", name, err)
 			}

@@ -18,9 +18,10 @@ func TestBlockedWritesOnFollowerDoNotDelayUnlock(t *testing.T) {
 	const soon = 100 * time.Millisecond
 	waiting := func(t *testing.T, f *chubby.Node) (wait func()) {
 		var wg sync.WaitGroup
-		for i := range 4 { // as many frames as a follower has on their way
+		// A follower has at most four batches of writes (frames) in flight to the Raft leader.
+		for i := range 4 {
 			wg.Go(func() { mustSet(t, f, fmt.Sprint("/hot", i), "new") })
-			time.Sleep(5 * time.Millisecond) // each in a frame of its own
+			time.Sleep(5 * time.Millisecond) // so that each write travels in its own frame
 		}
 		return wg.Wait
 	}
@@ -55,7 +56,7 @@ func TestBlockedWritesOnFollowerDoNotDelayUnlock(t *testing.T) {
 					}
 					next <- time.Now()
 				}()
-				time.Sleep(time.Second) // that one waits
+				time.Sleep(time.Second) // let the Raft leader's Lock call join the queue
 				hinder(t, cell, lead)
 				wait := waiting(t, f)
 				began := time.Now()
@@ -115,7 +116,7 @@ func TestManyBlockedWritesDoNotDelayGetOrUnlock(t *testing.T) {
 				var wg sync.WaitGroup
 				for i := range 800 {
 					wg.Go(func() { mustSet(t, f, "/hot", fmt.Sprint(i)) })
-					time.Sleep(time.Millisecond) // so it leaves alone
+					time.Sleep(time.Millisecond) // so that each write travels in its own batch
 				}
 				began := time.Now()
 				wantGet(t, f, "/other", "x")
