@@ -13,8 +13,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// onEach runs f with the Raft leader, a follower and a remote client of one cell as c, each in its
-// own directory. The client other belongs to a different process.
+// onEach runs f three times on one cell: with the Raft leader, a follower and a remote client as c.
+// Each run gets its own directory. The client other always belongs to a different process than c.
 func onEach(t *testing.T, f func(t *testing.T, dir string, c, other *chubby.Client)) {
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Leader()
@@ -72,13 +72,14 @@ func TestHandlesFollowChubbyGoFileSystemRules(t *testing.T) {
 			return err == nil
 		}
 
-		// 1. /ls is where all cells begin: a full name is the same entry. 2. Files and directories
-		//    can be opened.
+		// The numbers in this test are those of ChubbyGo's rules.
+		// 1. A full name, which begins with /ls and the cell, refers to the same key as the short name.
+		// 2. Files and directories can be opened.
 		d := openHandle(t, c, "/ls/local"+dir+"/d", chubby.HandleOptions{Create: true, Dir: true, Write: true})
 		if st, err := openHandle(t, other, dir+"/d", chubby.HandleOptions{}).GetStat(ctx); err != nil || !st.Dir {
 			t.Error(st, err)
 		}
-		// 3. A file or directory is made in a directory that is open, and is open itself.
+		// 3. A client creates a file or directory through its parent's handle, and gets an open handle.
 		perm, err := d.Create(ctx, "perm", chubby.HandleOptions{Write: true, Data: []byte("kept")})
 		if err != nil {
 			t.Fatal(err)
@@ -97,9 +98,10 @@ func TestHandlesFollowChubbyGoFileSystemRules(t *testing.T) {
 		if err != nil || len(list) != 2 || list[0].Path != dir+"/d/perm" || list[1].Path != dir+"/d/sub" {
 			t.Error(list, err)
 		}
-		// 4. Opening counts. 5. Closing is what one does when done. 6. It counts down; at nought a
-		//    temporary file goes by
-		// itself, a permanent file or directory does not.
+		// 4. Opening a key raises its count of open handles.
+		// 5. A client closes a handle when it has finished with the key.
+		// 6. Closing lowers the count. At zero, the cell deletes an ephemeral file, but keeps a
+		// permanent file or directory.
 		temp, err := d.Create(ctx, "temp", chubby.HandleOptions{Ephemeral: true, Write: true})
 		if err != nil {
 			t.Fatal(err)
@@ -121,14 +123,14 @@ func TestHandlesFollowChubbyGoFileSystemRules(t *testing.T) {
 		}
 		_, err = temp.GetStat(ctx)
 		wantErr(t, "a call after Close", err, chubby.ErrClosed)
-		// 7. Deleting removes any file or directory, at once; a directory must be empty, whatever
-		//    its parent holds.
+		// 7. Delete removes a file or directory immediately. A directory must be empty, but may have
+		// siblings.
 		subAgain := openHandle(t, c, dir+"/d/sub", chubby.HandleOptions{Write: true})
 		if err := subAgain.Delete(ctx); err != nil || exists(dir+"/d/sub") {
 			t.Error(err)
 		}
 		wantErr(t, "deleting a directory with children", d.Delete(ctx), chubby.ErrNotEmpty)
-		// 8. Every directory but the root can be locked; the root can be opened.
+		// 8. Every directory except the root can be locked. The root can still be opened.
 		root := openHandle(t, c, "/", chubby.HandleOptions{Write: true})
 		if list, err := root.ReadDir(ctx); err != nil || len(list) == 0 {
 			t.Error(list, err)
@@ -141,8 +143,8 @@ func TestHandlesFollowChubbyGoFileSystemRules(t *testing.T) {
 		if _, err := d.Acquire(ctx, chubby.Exclusive); err != nil {
 			t.Error(err)
 		}
-		// 9. What is open can be locked, for reading and for writing. 10. What was locked is
-		//    unlocked.
+		// 9. An open key can be locked in shared or exclusive mode.
+		// 10. A handle can release the lock that it acquired.
 		a := openHandle(t, c, dir+"/d/perm", chubby.HandleOptions{Write: true})
 		b := openHandle(t, other, dir+"/d/perm", chubby.HandleOptions{Write: true})
 		for _, h := range []*chubby.Handle{a, b} {
@@ -158,7 +160,7 @@ func TestHandlesFollowChubbyGoFileSystemRules(t *testing.T) {
 		_, err = a.TryAcquire(ctx, chubby.Exclusive)
 		wantErr(t, "an exclusive lock beside a shared one", err, chubby.ErrLockHeld)
 		wantErr(t, "releasing another's lock", a.Release(ctx), chubby.ErrNotHeld)
-		closeHandle(t, b) // gives its lock back
+		closeHandle(t, b) // also releases b's lock
 		if _, err := a.TryAcquire(ctx, chubby.Exclusive); err != nil {
 			t.Error(err)
 		}
@@ -220,7 +222,8 @@ func TestHandleCallsCheckOptionsAndInstance(t *testing.T) {
 		_, err = h.Acquire(ctx, 7)
 		wantErr(t, "a mode that is none", err, chubby.ErrBadOptions)
 
-		// What it was not opened for.
+		// The handle h2 was opened read-only, so it refuses every call that would change or lock the
+		// key.
 		_, err = h2.SetContents(ctx, nil)
 		wantErr(t, "SetContents", err, chubby.ErrPermission)
 		_, err = h2.SetACL(ctx, chubby.ACLNames{})
@@ -242,7 +245,8 @@ func TestHandleCallsCheckOptionsAndInstance(t *testing.T) {
 			wantErr(t, "child "+name, err, chubby.ErrBadPath)
 		}
 
-		// Deleted and made again: another entry, which the handle is not on.
+		// A handle belongs to one instance of a key. Its calls fail after the key is deleted (first
+		// round), and still fail after the path is created again (second round).
 		if err := h.Delete(ctx); err != nil {
 			t.Fatal(err)
 		}
@@ -295,7 +299,7 @@ func TestParseHandleAcceptsOnlyGenuineText(t *testing.T) {
 		if e, err := h.GetContentsAndStat(ctx); err != nil || string(e.Data) != "by the other" {
 			t.Error(e, err)
 		}
-		// It holds nothing.
+		// The parsed handle does not share the lock of the original handle.
 		if _, err := h.Acquire(ctx, chubby.Exclusive); err != nil {
 			t.Fatal(err)
 		}
@@ -303,8 +307,8 @@ func TestParseHandleAcceptsOnlyGenuineText(t *testing.T) {
 		_, err = p.GetSequencer()
 		wantErr(t, "GetSequencer", err, chubby.ErrNotHeld)
 
-		// The digits of two files differ, and so do those of two uses. Whatever is changed, they
-		// fit no more.
+		// The check digits at the end of the text depend on the key and on the handle's permissions, so
+		// they no longer match if any part of the text is changed.
 		reader := openHandle(t, c, path, chubby.HandleOptions{}).String()
 		sibling := openHandle(t, c, dir+"/n", chubby.HandleOptions{Create: true, Write: true}).String()
 		digits := func(s string) string { return s[strings.LastIndexByte(s, ':')+1:] }
@@ -326,7 +330,7 @@ func TestParseHandleAcceptsOnlyGenuineText(t *testing.T) {
 		_, err = other.ParseHandle(ctx, text)
 		wantErr(t, "a text of what is gone", err, chubby.ErrNotFound)
 
-		// A parsed handle keeps an ephemeral entry as any other does.
+		// A parsed handle keeps an ephemeral key alive, like any other open handle.
 		e := openHandle(t, c, dir+"/e", chubby.HandleOptions{Create: true, Ephemeral: true})
 		p, err = other.ParseHandle(ctx, e.String())
 		if err != nil {
@@ -429,7 +433,8 @@ func TestHandleCallsFailWithStaleSequencer(t *testing.T) {
 		}
 		_, err = lock.GetSequencer()
 		wantErr(t, "GetSequencer", err, chubby.ErrNotHeld)
-		if _, err := lock.Acquire(ctx, chubby.Exclusive); err != nil { // the next holder: another generation
+		// A new grant of the lock has a new generation, so the token q stays stale.
+		if _, err := lock.Acquire(ctx, chubby.Exclusive); err != nil {
 			t.Fatal(err)
 		}
 		_, err = h.SetContents(ctx, []byte("too late"))
@@ -570,7 +575,7 @@ func TestHandleSurvivesRaftLeaderCrash(t *testing.T) {
 			t.Error(q, err, l.GoneReason())
 		}
 		_ = gone
-		// The dead node's session ends with its lease, and its handles with it.
+		// The crashed node's session expires with its lease, which closes that node's handles.
 		for {
 			_, err := stays.Stat(ctx, "/gone")
 			if errors.Is(err, chubby.ErrNotFound) {

@@ -34,7 +34,8 @@ func TestDoneAndCloseWorkWhenDiskHangs(t *testing.T) {
 		case <-time.After(time.Minute):
 			t.Errorf("Done is not closed a minute after the disk began to hang; Err is %v", n.Err())
 		}
-		if took := time.Since(began); took > 26*time.Second { // 10 until it counts as hanging
+		// The disk watchdog needs 10 s of this time to decide that the disk hangs.
+		if took := time.Since(began); took > 26*time.Second {
 			t.Errorf("the node has ended after %v", took)
 		}
 		closed := make(chan struct{})
@@ -44,12 +45,13 @@ func TestDoneAndCloseWorkWhenDiskHangs(t *testing.T) {
 		}()
 		select {
 		case <-closed:
-		case <-time.After(2 * time.Minute): // one of which is the logger's
+		case <-time.After(2 * time.Minute): // Close may wait one minute for the hung logger
 			t.Error("Close has not returned after two minutes")
 		}
 		cell.SlowDisk(i, 0)
-		cell.Break(i, errors.New("the disk is gone")) // the cell need not wonder why the node stopped
-		time.Sleep(hangs - time.Since(began))         // until the write returns
+		// Mark the disk as broken, so that the test cell expects the node to have stopped.
+		cell.Break(i, errors.New("the disk is gone"))
+		time.Sleep(hangs - time.Since(began)) // let the hung write return
 	})
 }
 
@@ -71,7 +73,7 @@ func TestCloseReturnsWhenFreeSpaceCheckHangs(t *testing.T) {
 		})
 		i := others(3, cell.Index(cell.Leader()))[0]
 		close(hanging)
-		time.Sleep(2 * time.Second) // it looks once a second
+		time.Sleep(2 * time.Second) // the node checks its free space once a second
 		closed := make(chan struct{})
 		go func() {
 			_ = cell.Node(i).Close()

@@ -46,11 +46,13 @@ func timeLockOfDeadHolder(t *testing.T, cell *chubbytest.Cell, trouble func(), o
 	return time.Since(began)
 }
 
-// elections are ways to change the Raft leader every few seconds while the former leader stays
-// alive.
+// elections lists ways to change the Raft leader every few seconds. In each, the former leader can
+// still tell its successor how much of each lease has elapsed.
 var elections = map[string]func(*chubbytest.Cell){
 	"pauses": func(cell *chubbytest.Cell) {
-		time.Sleep(5 * time.Second) // The last pause is forgotten, so the next one causes an election.
+		// Wait until the nodes have forgotten the last pause, so that the next pause causes an
+		// election.
+		time.Sleep(5 * time.Second)
 		leader := cell.Index(cell.Leader())
 		cell.Stall(leader)
 		time.Sleep(600 * time.Millisecond)
@@ -74,7 +76,9 @@ func TestElectionsRenewNoLease(t *testing.T) {
 	for name, elect := range elections {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
-				cell.Delay(2*time.Millisecond, 2*time.Millisecond) // or a closing leader is never too quick
+				// Without network delay, the successor would always get the elapsed lease times before a
+				// closing leader exits, even if that leader did not wait for the request.
+				cell.Delay(2*time.Millisecond, 2*time.Millisecond)
 				defer cell.Delay(0, 0)
 				first := cell.Leader().Status().Term
 				took := timeLockOfDeadHolder(t, cell, func() { elect(cell) }, chubby.LockDelay(10*time.Second))

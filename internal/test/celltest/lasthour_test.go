@@ -19,8 +19,8 @@ func pastText(past []chubby.PastEvent) string {
 	return b.String()
 }
 
-// After a lock holder crashes, Overview shows the holder's expired session and who took over its
-// election, and the Raft leader's Status shows the crashed member as unreachable.
+// After a lock holder crashes, the cell's recent events show the unreachable member, its expired
+// session and who took over its election.
 func TestHistoryReportsHolderCrashAndFailover(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -28,7 +28,8 @@ func TestHistoryReportsHolderCrashAndFailover(t *testing.T) {
 		lead := cell.Index(cell.Leader())
 		rest := others(3, lead)
 		holder, next := cell.Node(rest[0]), cell.Node(rest[1])
-		for _, n := range cell.Nodes() { // what happened before it takes part a node does not remember
+		// A node records events only once it is ready, so wait for all nodes first.
+		for _, n := range cell.Nodes() {
 			if err := n.WaitReady(t.Context()); err != nil {
 				t.Fatal(err)
 			}
@@ -128,7 +129,7 @@ func TestHistoryHidesPathsProtectedByACL(t *testing.T) {
 	long := strings.Repeat("/0123456789", 20) + "/board"
 	for name, c := range map[string]struct {
 		dir                       string
-		hiddenBefore, hiddenAfter bool // the election
+		hiddenBefore, hiddenAfter bool // when an ACL hides the path: before or after the election
 		deleted                   bool
 	}{
 		"public, deleted":       {dir: "/board", deleted: true},

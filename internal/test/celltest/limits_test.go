@@ -12,9 +12,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// A remote client can still unlock, or cancel a waiting Lock, after its member restarts with a
-// Limits.PathBytes that is too small for the lock's path. Otherwise the lock would stay held
-// forever.
+// A remote client can still unlock, or cancel a waiting Lock, after the node that serves it
+// restarts with a Limits.PathBytes too small for the lock's path.
 func TestUnlockAndCancelWorkAfterPathLimitShrinks(t *testing.T) {
 	t.Parallel()
 	path := strings.Repeat("/"+strings.Repeat("x", 99), 3)
@@ -26,7 +25,7 @@ func TestUnlockAndCancelWorkAfterPathLimitShrinks(t *testing.T) {
 			}
 			restart()
 			if err := l.Unlock(t.Context()); err != nil {
-				t.Errorf("Unlock: %v", errors.Unwrap(err)) // without the path
+				t.Errorf("Unlock: %v", errors.Unwrap(err)) // Unwrap leaves out the long path
 			}
 		},
 		"Lock that is cancelled": func(t *testing.T, cell *chubbytest.Cell, c *chubby.Client, restart func()) {
@@ -40,7 +39,7 @@ func TestUnlockAndCancelWorkAfterPathLimitShrinks(t *testing.T) {
 				_, err := c.Lock(ctx, path)
 				ended <- err
 			}()
-			time.Sleep(time.Second) // it waits
+			time.Sleep(time.Second) // let the client join the queue
 			restart()
 			cancel()
 			if err := <-ended; err == nil {
@@ -62,10 +61,12 @@ func TestUnlockAndCancelWorkAfterPathLimitShrinks(t *testing.T) {
 					cell.Leader()
 					cell.CutClients(1)
 					cell.CutClients(2)
-					if _, err := c.Set(within(t, time.Minute), "/x", nil); err != nil { // now it is home at node 0
+					// This write makes the client connect to node 0, the node with the smaller limit.
+					if _, err := c.Set(within(t, time.Minute), "/x", nil); err != nil {
 						t.Fatal(err)
 					}
 				})
+				// If the new limit had blocked the release, the lock would stay held forever.
 				if _, err := cell.Node(1).Lock(within(t, 10*time.Second), path); err != nil {
 					t.Errorf("the lock is nobody's, and nobody gets it: %v", errors.Unwrap(err))
 				}

@@ -50,8 +50,8 @@ func (r *reading) write(n *chubby.Node, value int64) {
 	r.acked.Store(value)
 }
 
-// When the Raft leader and one follower are cut off from the other members, both stop serving reads
-// from their caches before a new leader acknowledges a write, even with maximum clock drift.
+// A Raft leader and a follower that are cut off from the quorum stop serving cached reads before a
+// new leader acknowledges a write, even with maximum clock drift.
 func TestPartitionedMembersServeNoStaleCachedReads(t *testing.T) {
 	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
@@ -78,7 +78,8 @@ func TestPartitionedMembersServeNoStaleCachedReads(t *testing.T) {
 			}
 		}},
 		{"cut off from all but two, then from these", func(_ *testing.T, cell *chubbytest.Cell, rng *rand.Rand) {
-			cell.Cut(0, 3) // they promise nothing any more
+			// Nodes 3 and 4 stop renewing the read lease that lets the leader serve cached reads.
+			cell.Cut(0, 3)
 			cell.Cut(0, 4)
 			time.Sleep(150*time.Millisecond + time.Duration(rng.IntN(75_000))*time.Microsecond)
 			cutOff(cell)
@@ -87,7 +88,8 @@ func TestPartitionedMembersServeNoStaleCachedReads(t *testing.T) {
 			handed := make(chan struct{})
 			go func() {
 				defer close(handed)
-				_ = cell.Node(0).TransferLeadership(within(t, time.Second), "n3") // it may come or not
+				// The transfer races with the partition, so it may succeed or fail.
+				_ = cell.Node(0).TransferLeadership(within(t, time.Second), "n3")
 			}()
 			time.Sleep(time.Duration(rng.IntN(3000)) * time.Microsecond)
 			cutOff(cell)

@@ -12,7 +12,7 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// locksOf gives the paths that Locks yields.
+// locksOf returns the paths that c.Locks yields for prefix.
 func locksOf(t *testing.T, c *chubby.Client, prefix string) (paths []string) {
 	t.Helper()
 	for info, err := range c.Locks(within(t, time.Minute), prefix) {
@@ -79,7 +79,9 @@ func TestLockInfoReportsQueuePositionAndHoldTime(t *testing.T) {
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx := within(t, 24*time.Hour)
 		holder := cell.Dial()
-		time.Sleep(5 * time.Second) // or the nodes cannot tell it from what was there before them
+		// A node knows the hold time only of locks granted after its start, so let all nodes start
+		// first.
+		time.Sleep(5 * time.Second)
 		if _, err := holder.Lock(ctx, "/l"); err != nil {
 			t.Fatal(err)
 		}

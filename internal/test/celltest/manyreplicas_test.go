@@ -30,8 +30,7 @@ func (n dialCounter) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return n.Named.Dial(ctx, addr)
 }
 
-// When many replicas start within one second, they all join the same cell and become ready. With
-// -v, the test prints how many connections they opened.
+// When many replicas start within one second, they all join the same cell and become ready.
 func TestManyReplicasStartTogether(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -62,6 +61,7 @@ func TestManyReplicasStartTogether(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+		// Run the test with -v to see how many connections the replicas opened.
 		t.Logf("%d replicas were ready after %v and %d connections", len(nodes), time.Since(began), dials.Load())
 		for _, n := range nodes {
 			if got, want := n.Status().CellID, nodes[0].Status().CellID; got != want {
@@ -79,13 +79,15 @@ func TestFullCellRefusesReplicaInOneLine(t *testing.T) {
 		network := memnet.New()
 		var hosts, addrs []string
 		open := func() *chubby.Node {
-			id := fmt.Sprint(strings.Repeat("r", 240), len(hosts)) // Long IDs fill the list with few members.
+			// Long IDs fill the member list with few members.
+			id := fmt.Sprint(strings.Repeat("r", 240), len(hosts))
 			hosts, addrs = append(hosts, id), append(addrs, id+":1")
 			o := chubby.Options{
 				ID: id, Listen: id + ":1", Join: slices.Clone(addrs[:min(len(addrs), 3)]), Expect: 1,
 				HeartbeatTimeout: 2 * time.Second, Network: network.Host(id),
 			}
-			if len(hosts) > 1 { // Nonvoters are ready sooner.
+			// Later replicas join as nonvoters, because nonvoters become ready sooner.
+			if len(hosts) > 1 {
 				o.Expect, o.Nonvoter = 0, true
 			}
 			n, err := chubby.Open(o)

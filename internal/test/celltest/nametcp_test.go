@@ -26,7 +26,8 @@ func (l loopback) Listen(context.Context, string) (net.Listener, error) { return
 
 func (l loopback) LookupHost(context.Context, string) (hook.Hosts, error) { return l.all, nil }
 
-// listenAt opens one port, which the system chooses, at several addresses of this machine.
+// listenAt listens on the same port at each of the given local addresses. The system chooses the
+// port.
 func listenAt(t *testing.T, hosts ...string) (list []net.Listener) {
 	t.Helper()
 	for range 10 {
@@ -37,7 +38,7 @@ func listenAt(t *testing.T, hosts ...string) (list []net.Listener) {
 				t.Skip("not every system has these addresses: ", err)
 			}
 			if err != nil {
-				break // somebody has the port there
+				break // the port is taken at this address, so try another port
 			}
 			list = append(list, l)
 			_, port, _ = net.SplitHostPort(l.Addr().String())
@@ -74,7 +75,9 @@ func TestNodesBootstrapByDNSNameOverTCP(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer func() { // when none leads any more; who leaves a cell that ends waits in vain
+		// Close the node after all RunLeader calls have returned. Close it abruptly, because a clean
+		// Close would wait in vain for a cell whose other nodes are closing too.
+		defer func() {
 			hooks.Abrupt.Store(true)
 			if err := n.Close(); err != nil {
 				t.Error(err)

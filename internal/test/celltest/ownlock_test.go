@@ -14,7 +14,6 @@ import (
 )
 
 // A client logs one warning when its session waits for a lock that the same session already holds.
-// Waiting for another session's lock logs no warning.
 func TestWaitForOwnLockIsLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
@@ -22,6 +21,7 @@ func TestWaitForOwnLockIsLoggedOnce(t *testing.T) {
 		client := cell.DialWith(func(o *chubby.DialOptions) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 		noErr(t, errOf(cell.Leader().Lock(t.Context(), "/foreign")))
 		noErr(t, client.WithLock(t.Context(), "/own", func(ctx context.Context, _ *chubby.Lock) error {
+			// Waiting for another session's lock, or for the own lock a second time, adds no warning.
 			for _, path := range []string{"/own", "/foreign", "/own"} {
 				ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 				_, err := client.Lock(ctx, path)

@@ -67,7 +67,7 @@ func TestCellIsNotHealthyUntilReplacementVotes(t *testing.T) {
 		i := (cell.Index(lead) + 1) % 3
 		id := cell.Node(i).Status().ID
 		cell.Wipe(i, false)
-		time.Sleep(5 * time.Second) // its silence is noticed
+		time.Sleep(5 * time.Second) // let the Raft leader notice that the member is unreachable
 		cell.Restart(i)
 		for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(17 * time.Millisecond) {
 			answers, err := lead.Probe(t.Context())
@@ -86,9 +86,8 @@ func TestCellIsNotHealthyUntilReplacementVotes(t *testing.T) {
 	})
 }
 
-// When a remote client calls ReplaceMember before the replacement node has started, the timeout
-// error says to start that node. A second call waits for the node, even across a Raft leader
-// change.
+// A remote client's ReplaceMember waits for the replacement node to start, even across a Raft
+// leader change.
 func TestRemoteClientReplacesMember(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -99,6 +98,7 @@ func TestRemoteClientReplacesMember(t *testing.T) {
 		id := fmt.Sprint("n", gone)
 		cell.Wipe(gone, false)
 		time.Sleep(10 * time.Second)
+		// The first call times out, and its error tells the operator to start the replacement node.
 		began, first := time.Now(), time.Duration(0)
 		err := c.ReplaceMember(within(t, 20*time.Second), id, func(string) {
 			if first == 0 {

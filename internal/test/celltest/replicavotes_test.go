@@ -14,14 +14,14 @@ import (
 )
 
 // replicaSet is a cell without disks whose replicas find each other by one DNS name. With the
-// default AutoReplace, a new replica's trial period before it may vote is 10 s, and a dead member
-// stays listed for 30 s.
+// default AutoReplace, a new replica must run for 10 s (its trial period) before it may vote, and a
+// dead member stays listed for 30 s.
 type replicaSet struct {
 	t       *testing.T
 	net     *memnet.Net
 	expect  int
 	options []func(*chubby.Options)
-	hosts   []string // in the name
+	hosts   []string // the hosts to which the DNS name resolves
 	made    int
 	logs    journals
 }
@@ -36,8 +36,8 @@ func newReplicaSet(t *testing.T, expect int, options ...func(*chubby.Options)) *
 	return &replicaSet{t: t, net: memnet.New(), expect: expect, options: options}
 }
 
-// runReplicas bootstraps a cell of n replicas with the key /kept. Later replicas have a trial
-// period.
+// runReplicas bootstraps a cell of n replicas and writes the key /kept. Replicas that start later
+// must pass the trial period before they vote.
 func runReplicas(t *testing.T, n int, options ...func(*chubby.Options)) (*replicaSet, []replicaProcess) {
 	t.Helper()
 	s := newReplicaSet(t, min(n, 7), options...)
@@ -116,7 +116,8 @@ func closeReplicas(list ...replicaProcess) {
 	all.Wait()
 }
 
-// await polls a condition. Unlike WaitReady with a deadline, it ends no trial.
+// await polls ok until it returns true, and fails the test after the duration most. Unlike
+// WaitReady with a deadline, polling does not shorten a replica's trial period.
 func (s *replicaSet) await(most time.Duration, what string, ok func() bool) {
 	s.t.Helper()
 	for end := time.Now().Add(most); !ok(); time.Sleep(50 * time.Millisecond) {
@@ -259,7 +260,7 @@ func TestDemotedVoterVotesAgain(t *testing.T) {
 			s.open("observer", "observer", joins, func(o *chubby.Options) { o.Nonvoter = true }))
 		for _, away := range []string{leaderFirst(old)[1].id, "disk"} {
 			leader := leaderFirst(old)[0]
-			time.Sleep(time.Second) // the log tells of changes once a second
+			time.Sleep(time.Second) // the Raft leader logs membership changes once a second
 			s.net.Partition([]string{away})
 			want := fmt.Sprintf(`level=WARN msg="member lost its vote" member=%s tolerated=1`, away)
 			s.await(5*time.Second, "the log says "+want, func() bool { return slices.Contains(s.logs.take(leader.id), want) })
