@@ -29,7 +29,7 @@ func TestPagesReportReachedLimit(t *testing.T) {
 		remove := func() error { return n.DeleteTree(t.Context(), "/x") }
 		free := func(bytes int64) error {
 			cell.SetFree(0, bytes)
-			time.Sleep(2 * time.Second) // then the node has looked
+			time.Sleep(2 * time.Second) // let the node measure the free space again
 			return nil
 		}
 		session := func() (*chubby.Session, error) { return n.NewSession(t.Context(), chubby.SessionOptions{}) }
@@ -97,7 +97,7 @@ func TestPagesReportReachedLimit(t *testing.T) {
 		} {
 			check := func(first string, code int, reached string) {
 				t.Helper()
-				time.Sleep(2 * time.Second) // the page is kept for a moment
+				time.Sleep(2 * time.Second) // let the cached page expire
 				if line, _, _ := strings.Cut(get(h, "/", "").Body.String(), "\n"); !strings.HasPrefix(line, first) || code != 200 && !strings.Contains(line, tt.words) {
 					t.Errorf("%s: the page begins with %q", tt.limit, line)
 				}
@@ -112,7 +112,9 @@ func TestPagesReportReachedLimit(t *testing.T) {
 			if err := tt.fill(); err != nil {
 				t.Fatalf("%s: %v", tt.limit, err)
 			}
-			check("HEALTHY", 200, "0") // nobody was refused yet, and it may pass
+			// The cell is still healthy, because it has refused no call yet and the limit may be
+			// reached only briefly.
+			check("HEALTHY", 200, "0")
 			if i%2 == 0 {
 				time.Sleep(5 * time.Second)
 			} else if err := tt.call(); !errors.Is(err, tt.cause) {

@@ -14,8 +14,8 @@ import (
 
 const browser = "text/html,application/xhtml+xml,*/*;q=0.8"
 
-// Any node's status page shows what each member reports. If members do not respond within a second,
-// the page shows what the node itself knows.
+// A node's status page reports the cell's health without a long delay, even when one or both of the
+// other members are down.
 func TestStatusPageShowsAllMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
@@ -47,6 +47,7 @@ func TestStatusPageShowsAllMembers(t *testing.T) {
 		want("all run", 100*time.Millisecond, "HEALTHY", "cell test", "leader", leader.Status().ID)
 		cell.Crash((at + 1) % 3)
 		time.Sleep(time.Minute)
+		// The page waits at most queryTimeout for other members, then shows what the node knows.
 		want("one is down", queryTimeout, "DEGRADED", "silent")
 		cell.Crash((at + 2) % 3)
 		time.Sleep(time.Minute)
@@ -56,8 +57,7 @@ func TestStatusPageShowsAllMembers(t *testing.T) {
 	})
 }
 
-// Twenty simultaneous requests for the status page make the node query the other members only once,
-// so that many viewers do not overload the cell.
+// Twenty simultaneous requests for the status page make the node query the other members only once.
 func TestStatusPageRequestsShareOneProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
@@ -67,7 +67,9 @@ func TestStatusPageRequestsShareOneProbe(t *testing.T) {
 			get(http.HandlerFunc(p.servePage), "/", "")
 			return p.round
 		}
-		cell.Partition([]int{0}, []int{1, 2}) // a round takes its second
+		// The requests must share one round of queries, so that many viewers do not overload the
+		// cell. The partition makes that round last until its timeout.
+		cell.Partition([]int{0}, []int{1, 2})
 		start := time.Now()
 		rounds := make([]*probeRound, 20)
 		var wg sync.WaitGroup
@@ -107,7 +109,7 @@ func TestStatusPageEscapesNames(t *testing.T) {
 			t.Errorf("as text:\n%s", text)
 		}
 		html := get(Handler("", n), "/", browser).Body.String()
-		html = ownParts.ReplaceAllString(html, "") // the page has one script
+		html = ownParts.ReplaceAllString(html, "") // remove the page's own script and style
 		if strings.Contains(html, "<script") || strings.Contains(html, "<b>") || !strings.Contains(html, "&lt;script&gt;") {
 			t.Errorf("in a browser:\n%s", html)
 		}

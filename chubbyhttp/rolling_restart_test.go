@@ -19,8 +19,8 @@ import (
 
 const orders = "/orders/leader"
 
-// resource is what the leader writes to. It refuses a leader that was replaced, and counts how
-// often each order was made.
+// resource is the store that the leader writes to. It rejects stale fencing tokens, and counts how
+// often each order was executed.
 type resource struct {
 	mu    sync.Mutex
 	guard fence.Guard
@@ -33,7 +33,7 @@ func (s *resource) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	time.Sleep(rand.N(2 * time.Millisecond)) // the work
+	time.Sleep(rand.N(2 * time.Millisecond)) // simulate work
 	if err := r.Context().Err(); err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
@@ -51,11 +51,11 @@ func (s *resource) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // replica is one process of a service.
 type replica struct {
-	using  sync.RWMutex // by clients, while a load balancer sends them here
+	using  sync.RWMutex // read-locked during each request, write-locked during a restart
 	addr   string
 	server *http.Server
 	stop   context.CancelFunc
-	ended  chan error // of RunLeader
+	ended  chan error // receives the result of RunLeader
 }
 
 func (p *replica) start(t *testing.T, cell *chubbytest.Cell, i int, next http.Handler) {
@@ -86,14 +86,14 @@ func indexOf(replicas []replica, addr string) int {
 	return -1
 }
 
-// resign is what the program does first when it is to stop.
+// resign cancels RunLeader and waits for it to return, as a program does first at shutdown.
 func (p *replica) resign() {
 	p.stop()
 	<-p.ended
 }
 
-// While the leader is restarted again and again, every HTTP request succeeds and runs once, and no
-// old leader writes after its successor.
+// Every HTTP request succeeds, and each write runs exactly once, while one leader after another is
+// restarted.
 func TestRollingRestartLosesNoRequest(t *testing.T) {
 	cell := chubbytest.NewCell(t, 3)
 	cell.Leader()
@@ -115,7 +115,7 @@ func TestRollingRestartLosesNoRequest(t *testing.T) {
 			for n := 0; ctx.Err() == nil; n++ {
 				p := &replicas[rand.N(len(replicas))]
 				if !p.using.TryRLock() {
-					continue // it is being restarted
+					continue // this replica is being restarted
 				}
 				id := fmt.Sprint(c, ".", n)
 				url := "http://" + p.addr + "/order"
@@ -148,14 +148,15 @@ func TestRollingRestartLosesNoRequest(t *testing.T) {
 		})
 	}
 	restarted := make(map[int]bool)
-	for len(restarted) < len(replicas) { // one may campaign late, and another lead twice
+	// This can take more than three restarts: if a replica campaigns late, another may lead twice.
+	for len(restarted) < len(replicas) {
 		for leader, err := range cell.Node(0).ObserveLeader(t.Context(), orders) {
 			if err != nil {
 				t.Fatal(err)
 			}
 			i := indexOf(replicas, string(leader.Value))
 			if i < 0 {
-				continue // nobody leads, or one that has gone
+				continue // there is no leader, or the leader shown has already stopped
 			}
 			p := &replicas[i]
 			p.resign()
@@ -178,7 +179,8 @@ func TestRollingRestartLosesNoRequest(t *testing.T) {
 		replicas[i].resign()
 		replicas[i].server.Close()
 	}
-	for _, n := range cell.Nodes() { // while there is a majority that hears of it
+	// Close the sessions while the cell still has a quorum to commit that.
+	for _, n := range cell.Nodes() {
 		s, err := n.Session(t.Context())
 		if err == nil {
 			err = s.Close(t.Context())

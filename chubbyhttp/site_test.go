@@ -22,7 +22,7 @@ import (
 // site is a service whose replicas have real servers on loopback.
 type site struct {
 	next   http.HandlerFunc
-	around func(http.Handler) http.Handler // nil: the handler is served as it is
+	around func(http.Handler) http.Handler // optional middleware around the LeaderHandler
 	tls    bool
 }
 
@@ -33,7 +33,7 @@ type process struct {
 
 	// Set by lead.
 	leadership *chubby.Leadership
-	stop       context.CancelFunc // ends the context of Lead
+	stop       context.CancelFunc // cancels the context passed to Lead
 	left       chan struct{}      // closed when Lead has returned
 }
 
@@ -69,7 +69,7 @@ func (s site) startPair(t *testing.T, client *chubby.Client) (leader, follower *
 	return leader, follower
 }
 
-// lead has the process win the election, and returns when it takes requests.
+// lead makes the process win the election, and returns once the process accepts requests.
 func (p *process) lead(t *testing.T, value string) {
 	t.Helper()
 	l, err := p.client.Campaign(t.Context(), p.path, []byte(value))
@@ -90,8 +90,8 @@ func (p *process) lead(t *testing.T, value string) {
 	})
 }
 
-// newTransport returns a Transport that trusts the servers of tests, and speaks this version of
-// HTTP over TLS.
+// newTransport returns a Transport that trusts httptest's certificate, and uses the given HTTP
+// version over TLS.
 func (p *process) newTransport(t *testing.T, version int) *http.Transport {
 	conns := &http.Transport{ForceAttemptHTTP2: version == 2}
 	if own := p.server.Client().Transport.(*http.Transport).TLSClientConfig; own != nil {
@@ -101,7 +101,7 @@ func (p *process) newTransport(t *testing.T, version int) *http.Transport {
 	return conns
 }
 
-// ask returns the status and the body of an answer in one text.
+// ask sends a request to the process, and returns the status code and response body as one string.
 func (p *process) ask(t *testing.T, method, path, body string) string {
 	r, err := http.NewRequestWithContext(t.Context(), method, p.server.URL+path, strings.NewReader(body))
 	if err != nil {
@@ -142,7 +142,7 @@ func wantPrefix(t *testing.T, got, want string) {
 	}
 }
 
-// await waits for a channel. Its limit only turns a hang into a message.
+// await waits until it can receive from c. The timeout only turns a hang into a test failure.
 func await[T any](t *testing.T, c <-chan T, what string) {
 	t.Helper()
 	select {
@@ -166,7 +166,8 @@ func echoBody(w http.ResponseWriter, r *http.Request) {
 	w.Write(body)
 }
 
-// hideDeadlines is middleware whose ResponseWriter has no Unwrap, as many have.
+// hideDeadlines is middleware whose ResponseWriter has no Unwrap method, so handlers cannot set
+// deadlines. Much real middleware behaves this way.
 func hideDeadlines(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h.ServeHTTP(struct {

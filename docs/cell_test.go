@@ -22,18 +22,19 @@ import (
 
 const (
 	cellName = "orders"
-	timeout  = 2 * time.Minute // for what takes some seconds on a machine with nothing else to do
+	timeout  = 2 * time.Minute // generous: the steps take seconds on an idle machine
 
-	// heartbeat is long, since each change of leader on a busy machine makes leases begin anew.
+	// heartbeat is long to avoid Raft elections on a busy machine, because each election restarts
+	// all leases.
 	heartbeat = 500 * time.Millisecond
 )
 
-// cell is the cell of processes that the pages describe: web-0, web-1 and web-2 bootstrap it, and
-// web-3 may join.
+// cell is the cell that the documentation describes, run as real processes. web-0, web-1 and web-2
+// bootstrap it, and web-3 may join.
 type cell struct {
-	bin    string // directory with the command
-	home   string // of the nodes
-	desk   string // where the reader types
+	bin    string // directory that contains the chubby command
+	home   string // directory for the nodes' data, logs and secret
+	desk   string // working directory of the documented commands
 	secret string
 	ports  []int
 	nodes  map[string]*exec.Cmd
@@ -91,7 +92,7 @@ func (c *cell) log(id string) string    { return c.dir(id) + ".log" }
 func (c *cell) addrs() string           { return strings.Join([]string{c.addr(0), c.addr(1), c.addr(2)}, ",") }
 func number(id string) (i int, ok bool) { i = int(id[len(id)-1] - '0'); return i, i >= 0 && i < 4 }
 
-// start runs nodes, all with the same settings but for their own names and places.
+// start starts the given nodes. Their settings differ only in ID, address and directory.
 func (c *cell) start(t *testing.T, ids ...string) {
 	t.Helper()
 	for _, id := range ids {
@@ -117,7 +118,7 @@ func (c *cell) start(t *testing.T, ids ...string) {
 	}
 }
 
-// end sends a signal, and waits until the process is gone.
+// end sends a signal to a node's process, and waits until the process exits.
 func (c *cell) end(t *testing.T, id string, signal os.Signal) {
 	t.Helper()
 	cmd := c.nodes[id]
@@ -138,7 +139,7 @@ func (c *cell) end(t *testing.T, id string, signal os.Signal) {
 	}
 }
 
-// prepare does what a page's comment says has happened before its reader types the next commands.
+// prepare performs one setup action from a page's "test:" comment, such as "kill web-2".
 func (c *cell) prepare(t *testing.T, what string) {
 	t.Helper()
 	do, arg, _ := strings.Cut(what, " ")
@@ -168,11 +169,11 @@ func (c *cell) prepare(t *testing.T, what string) {
 	}
 }
 
-// await waits until chubby status says something.
+// await waits until the output of chubby status contains text.
 func (c *cell) await(t *testing.T, text string) {
 	t.Helper()
 	for end := time.Now().Add(timeout); ; time.Sleep(50 * time.Millisecond) {
-		out, _ := c.sh(t, "chubby status") // whose code is 1 until then
+		out, _ := c.sh(t, "chubby status") // ignore the exit code, which is 1 until the cell is healthy
 		if strings.Contains(out, text) {
 			return
 		}
@@ -182,7 +183,7 @@ func (c *cell) await(t *testing.T, text string) {
 	}
 }
 
-// hold locks a path, in a session with a short lease, as somebody who never lets go.
+// hold locks a path in a session with a short lease, and never releases the lock.
 func (c *cell) hold(t *testing.T, path string) {
 	t.Helper()
 	if _, err := c.dial(t, 5*heartbeat).Lock(t.Context(), path); err != nil {
@@ -190,7 +191,7 @@ func (c *cell) hold(t *testing.T, path string) {
 	}
 }
 
-// elect starts three candidates, of which the first leads.
+// elect starts three candidates for the election at path. The first, web-0, becomes the leader.
 func (c *cell) elect(t *testing.T, path string) {
 	t.Helper()
 	client := c.dial(t, time.Minute)
@@ -219,7 +220,7 @@ func (c *cell) elect(t *testing.T, path string) {
 	}
 }
 
-// dial returns a client that lasts until the end of the test.
+// dial returns a remote client that is closed when the test ends.
 func (c *cell) dial(t *testing.T, lease time.Duration) *chubby.Client {
 	t.Helper()
 	secret, err := credential.Secret(c.secret)
@@ -232,11 +233,11 @@ func (c *cell) dial(t *testing.T, lease time.Duration) *chubby.Client {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = client.Close() }) // its session may have been taken from it
+	t.Cleanup(func() { _ = client.Close() }) // a documented command may have expired its session
 	return client
 }
 
-// fatalf ends the test, with what the nodes have logged.
+// fatalf prints the end of each node's log, and then fails the test.
 func (c *cell) fatalf(t *testing.T, format string, args ...any) {
 	t.Helper()
 	logs, err := filepath.Glob(filepath.Join(c.home, "*.log"))

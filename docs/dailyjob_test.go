@@ -10,7 +10,7 @@ import (
 )
 
 // The daily cron script in command.md runs its job again after a failure, but not after a success
-// on the same day. The script prints nothing on success, because cron mails all output.
+// on the same day.
 func TestDailyJobRunsUntilFirstSuccess(t *testing.T) {
 	if _, err := exec.LookPath("sh"); err != nil || runtime.GOOS == "windows" || testing.Short() {
 		t.Skip("takes a shell, and some seconds")
@@ -24,8 +24,8 @@ func TestDailyJobRunsUntilFirstSuccess(t *testing.T) {
 		filepath.Join(c.bin, "date"):       `echo "$DAY"`,
 		filepath.Join(c.bin, "hostname"):   "echo db1",
 	} {
-		// A shell writes the file. If this process did, a child that it starts meanwhile could still
-		// have the file open, and the kernel would refuse to run it.
+		// Let a shell write the file. If this process wrote it, a child forked meanwhile could
+		// inherit the open descriptor, and the kernel would refuse to execute the file.
 		write := exec.Command("sh", "-c", `cat > "$0" && chmod +x "$0"`, name)
 		write.Stdin = strings.NewReader("#!/bin/sh\n" + script + "\n")
 		if err := write.Run(); err != nil {
@@ -42,6 +42,7 @@ func TestDailyJobRunsUntilFirstSuccess(t *testing.T) {
 	c.start(t, "web-0", "web-1", "web-2")
 	c.await(t, "3 of 3 voters answer")
 	try("the job fails", "DAY=monday RESULT=7", 7, false)
+	// The script must print nothing on success, because cron mails all output.
 	try("it is repeated", "DAY=monday RESULT=0", 0, false)
 	try("it was done before", "DAY=monday RESULT=0", 0, false)
 	try("the next day", "DAY=tuesday RESULT=0", 0, false)

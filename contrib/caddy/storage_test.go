@@ -36,7 +36,7 @@ func TestReloadKeepsNodeOpen(t *testing.T) {
 			"logging": {"logs": {"default": {"level": "ERROR"}, "x%d": {"level": "ERROR"}}},
 			"storage": {"module": "chubby", "dir": %q}}`, log, dir), true)
 	}
-	for i := range 3 { // each is another configuration, or Caddy would not load it
+	for i := range 3 { // Caddy reloads only if the configuration differs
 		if err := load(i, dir); err != nil {
 			t.Fatalf("configuration %d: %v", i, err)
 		}
@@ -57,7 +57,7 @@ func TestReloadKeepsNodeOpen(t *testing.T) {
 		t.Error("the node is still open")
 	}
 
-	// What `caddy validate` meets beside a running Caddy.
+	// Simulate `caddy validate` next to a running Caddy, whose node has the directory open.
 	node, err := chubby.Open(chubby.Options{Dir: dir})
 	if err != nil {
 		t.Fatal(err)
@@ -68,12 +68,12 @@ func TestReloadKeepsNodeOpen(t *testing.T) {
 	}
 }
 
-// page is a log of a configuration, in memory.
+// page is a Caddy log writer that keeps its output in memory.
 type page struct {
 	Name string `json:"name"`
 }
 
-// written is what is on the pages that are open.
+// written maps the name of each open page to the text logged there.
 var written sync.Map
 
 func init() { caddy.RegisterModule(page{}) }
@@ -102,8 +102,7 @@ func (p page) Close() error {
 	return nil
 }
 
-// After Caddy reloads its configuration, the chubby node writes to the newly configured log. If
-// Caddy rejects the configuration, the node keeps its previous log.
+// The chubby node writes to the log of the latest configuration that Caddy has accepted.
 func TestReloadRedirectsNodeLog(t *testing.T) {
 	t.Setenv("XDG_DATA_HOME", t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
@@ -126,7 +125,7 @@ func TestReloadRedirectsNodeLog(t *testing.T) {
 			}
 		}
 	}
-	// logs logs as the node does.
+	// logs writes a message through the same log handler that the node uses.
 	logs := func(text string) {
 		clientPool.Range(func(_, v any) bool {
 			slog.New(forwardingHandler{logTargets: v.(*sharedClient).log}).With("a", "b").Info(text)
@@ -139,7 +138,7 @@ func TestReloadRedirectsNodeLog(t *testing.T) {
 			t.Fatal(err)
 		}
 		if name == "first" {
-			told(name, "cell leader") // by the node
+			told(name, "cell leader") // a message that the node itself logs
 		}
 		logs("under the " + name)
 		told(name, "under the "+name)
@@ -213,7 +212,7 @@ func TestNodeReopensAfterDiskFault(t *testing.T) {
 			t.Fatal(err)
 		}
 		broken.Store(true)
-		for range 2 { // by the fault, and after it
+		for range 2 { // the first write hits the fault, the second finds the node stopped
 			if err := store(); !errors.Is(err, syscall.EIO) {
 				t.Errorf("stored on a broken disk: %v", err)
 			}

@@ -17,13 +17,15 @@ import (
 )
 
 func ExampleToLeader() {
-	node, err := chubby.Open(chubby.Options{}) // a cell of one; elsewhere each process has a node, or a client from chubby.Dial
+	// This is a single-node cell. In production, each process has its own node, or a remote client
+	// from chubby.Dial.
+	node, err := chubby.Open(chubby.Options{})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer node.Close()
 
-	// Each server of a service does this.
+	// Each server installs the interceptors and campaigns with its own address.
 	var leader chubbygrpc.Leader
 	server := grpc.NewServer(grpc.ChainUnaryInterceptor(leader.Unary), grpc.ChainStreamInterceptor(leader.Stream))
 	healthpb.RegisterHealthServer(server, health.NewServer())
@@ -32,13 +34,13 @@ func ExampleToLeader() {
 		log.Fatal(err)
 	}
 	go server.Serve(listener)
-	ctx, stop := context.WithCancel(context.Background()) // in a service: signal.NotifyContext
+	ctx, stop := context.WithCancel(context.Background()) // a real service uses signal.NotifyContext
 	ended := make(chan error)
 	go func() {
 		ended <- node.RunLeader(ctx, "/orders/leader", []byte(listener.Addr().String()), leader.Lead)
 	}()
 
-	// And each client this.
+	// Each client dials the election's path to reach the current leader.
 	options := append(chubbygrpc.ToLeader(node.Client), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	conn, err := grpc.NewClient("chubby-leader:///orders/leader", options...)
 	if err != nil {
@@ -53,7 +55,8 @@ func ExampleToLeader() {
 	}
 	fmt.Println("the leader is", answer.Status)
 
-	stop() // when the program is to end, it finishes what it has begun, and lets another server lead
+	// At shutdown, the server finishes its running calls and lets another server lead.
+	stop()
 	<-ended
 	server.GracefulStop()
 	// Output: the leader is SERVING

@@ -24,8 +24,8 @@ import (
 
 const orders = "/orders/leader"
 
-// resource is what the leader writes to. It refuses a leader that was replaced, and counts how
-// often each order was made.
+// resource is the store that the leader writes to. It rejects stale fencing tokens, and counts how
+// often each order was executed.
 type resource struct {
 	healthpb.UnimplementedHealthServer
 	mu    sync.Mutex
@@ -34,7 +34,7 @@ type resource struct {
 }
 
 func (s *resource) Check(ctx context.Context, order *healthpb.HealthCheckRequest) (*healthpb.HealthCheckResponse, error) {
-	time.Sleep(rand.N(2 * time.Millisecond)) // the work
+	time.Sleep(rand.N(2 * time.Millisecond)) // simulate work
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -47,7 +47,7 @@ func (s *resource) Check(ctx context.Context, order *healthpb.HealthCheckRequest
 	return &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVING}, nil
 }
 
-// Watch is a stream that lasts.
+// Watch sends one message, and keeps the stream open until its context is cancelled.
 func (s *resource) Watch(_ *healthpb.HealthCheckRequest, stream grpc.ServerStreamingServer[healthpb.HealthCheckResponse]) error {
 	if err := stream.Send(&healthpb.HealthCheckResponse{}); err != nil {
 		return err
@@ -63,7 +63,7 @@ type replica struct {
 	leader chubbygrpc.Leader
 	server *grpc.Server
 	stop   context.CancelFunc
-	ended  chan error // of RunLeader
+	ended  chan error // receives the result of RunLeader
 }
 
 func start(t *testing.T, cell *chubbytest.Cell, i int, next healthpb.HealthServer, drain time.Duration, opts ...chubby.LockOption) *replica {
@@ -88,7 +88,7 @@ func start(t *testing.T, cell *chubbytest.Cell, i int, next healthpb.HealthServe
 	return r
 }
 
-// resign is what the program does first when it is to stop.
+// resign cancels RunLeader and waits for it to return, as a program does first at shutdown.
 func (r *replica) resign() {
 	r.stop()
 	<-r.ended
@@ -143,8 +143,7 @@ func TestSwitchoverLosesNoCall(t *testing.T) {
 	}
 }
 
-// While the leader is restarted again and again, every gRPC call succeeds and runs once, and no old
-// leader writes after its successor.
+// Every gRPC call succeeds and runs exactly once while one leader after another is restarted.
 func TestRollingRestartLosesNoCall(t *testing.T) {
 	cell := chubbytest.NewCell(t, 3)
 	cell.Leader()
@@ -174,14 +173,15 @@ func TestRollingRestartLosesNoCall(t *testing.T) {
 		})
 	}
 	restarted := make(map[int]bool)
-	for len(restarted) < 3 { // one may campaign late, and another lead twice
+	// This can take more than three restarts: if a replica campaigns late, another may lead twice.
+	for len(restarted) < 3 {
 		for leader, err := range observer.ObserveLeader(t.Context(), orders) {
 			if err != nil {
 				t.Fatal(err)
 			}
 			r := replicas[string(leader.Value)]
 			if r == nil {
-				continue // nobody leads, or one that has gone
+				continue // there is no leader, or the leader shown has already stopped
 			}
 			r.resign()
 			r.server.GracefulStop()
@@ -199,7 +199,8 @@ func TestRollingRestartLosesNoCall(t *testing.T) {
 	for _, r := range replicas {
 		r.resign()
 	}
-	for _, n := range cell.Nodes() { // while there is a majority that hears of it
+	// Close the sessions while the cell still has a quorum to commit that.
+	for _, n := range cell.Nodes() {
 		s, err := n.Session(t.Context())
 		if err == nil {
 			err = s.Close(t.Context())

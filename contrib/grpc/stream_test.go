@@ -22,13 +22,14 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// chat is a service of three servers in virtual time. Server i is at r<i>:80, beside node i.
+// chat is three streaming gRPC servers in virtual time. Server i listens at r<i>:80 and uses node
+// i.
 type chat struct {
 	t       *testing.T
 	cell    *chubbytest.Cell
 	net     *memnet.Net
 	leaders [3]chubbygrpc.Leader
-	took    [3]atomic.Int32 // messages
+	took    [3]atomic.Int32 // number of messages that each server has received
 }
 
 type message = healthpb.HealthCheckRequest
@@ -62,7 +63,7 @@ func recoverPanic(srv any, s grpc.ServerStream, _ *grpc.StreamServerInfo, handle
 	return handler(srv, s)
 }
 
-// talk is the usual loop of Recv and Send, which looks at no context.
+// talk is a typical stream handler: it echoes messages and never checks its context.
 func (c *chat) talk(i int, s grpc.ServerStream) error {
 	for {
 		m := new(message)
@@ -98,7 +99,7 @@ func (c *chat) elect(i int, path string) (resign func()) {
 		})
 	}()
 	<-leads
-	time.Sleep(100 * time.Millisecond) // all goroutines come to rest, and all nodes hear of it
+	time.Sleep(100 * time.Millisecond) // let Lead start and all nodes learn of the new leader
 	resign = func() {
 		stop()
 		<-ended
@@ -107,7 +108,7 @@ func (c *chat) elect(i int, path string) (resign func()) {
 	return resign
 }
 
-// dial connects to a target, with node 2 for the election.
+// dial connects to a gRPC target, and uses node 2 to look up the leader.
 func (c *chat) dial(target string) *grpc.ClientConn {
 	options := append(chubbygrpc.ToLeader(c.cell.Node(2).Client),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -131,7 +132,7 @@ func (c *chat) open(conn *grpc.ClientConn) grpc.ClientStream {
 }
 
 func say(s grpc.ClientStream, text string) error {
-	_ = s.SendMsg(&message{Service: text}) // RecvMsg has the error
+	_ = s.SendMsg(&message{Service: text}) // RecvMsg reports any error
 	return s.RecvMsg(new(message))
 }
 
@@ -202,8 +203,8 @@ func TestPanicReachesEarlierInterceptors(t *testing.T) {
 	})
 }
 
-// If the leader of an unrelated election takes over a crashed leader's address, it refuses the gRPC
-// calls that were meant for the crashed leader.
+// A gRPC server that has taken over a crashed leader's address refuses calls meant for that leader,
+// even if the server leads an unrelated election.
 func TestLeaderOfOtherElectionRefusesCall(t *testing.T) {
 	inChat(t, func(t *testing.T, c *chat) {
 		if _, err := c.cell.Node(1).Campaign(t.Context(), orders, []byte(c.addr(0))); err != nil {
@@ -211,7 +212,7 @@ func TestLeaderOfOtherElectionRefusesCall(t *testing.T) {
 		}
 		c.elect(0, "/billing/leader")
 		conn := c.dial("chubby-leader://" + orders)
-		for range 2 { // before and after the connection knows the leader
+		for range 2 { // before and after the client has resolved the leader
 			if err := say(c.open(conn), "hello"); status.Code(err) != codes.Unavailable || c.took[0].Load() != 0 {
 				t.Error(err)
 			}
@@ -219,8 +220,8 @@ func TestLeaderOfOtherElectionRefusesCall(t *testing.T) {
 	})
 }
 
-// If a remote client wins the election and publishes an address without a host, such as [::]:80,
-// gRPC calls to it fail with advice to publish its real address.
+// A gRPC call fails with advice to publish a real address if the leader is a remote client that
+// published a wildcard such as [::]:80.
 func TestWildcardAddressErrorNamesTheFix(t *testing.T) {
 	inChat(t, func(t *testing.T, c *chat) {
 		if _, err := c.cell.Dial().Campaign(t.Context(), orders, []byte("[::]:80")); err != nil {

@@ -20,15 +20,15 @@ var rounds = flag.Int("rounds", 0, "how many more things happen to the StatefulS
 // A cell of real processes keeps its data, without manual help, through typical StatefulSet events
 // such as a rolling update, new addresses and a lost volume.
 //
-// The long version is
+// For a longer run with random events, use:
 //
 //	go test ./examples/kubernetes -run TestStatefulSetKeepsDataThroughFaults -rounds 50 -timeout 1h
 func TestStatefulSetKeepsDataThroughFaults(t *testing.T) {
 	slow.SkipUnlessEnabled(t)
 	s := newSet(t, 3)
 
-	// With podManagementPolicy OrderedReady the second pod would wait for the first, which says for
-	// whom it waits itself.
+	// Start only the first pod, as podManagementPolicy OrderedReady would. That pod cannot become
+	// ready alone, and its readyz page must name the pods that it is waiting for.
 	first := s.pods[0]
 	first.start()
 	first.await("/chubby/readyz", "the names of the others", func(status int, text string) bool {
@@ -86,7 +86,7 @@ func (s *set) ready() {
 	}
 }
 
-// update restarts the pods as a rolling update does: the last first, and each when the one before
+// update simulates a rolling update: it restarts the pods from last to first, and waits until each
 // is ready.
 func (s *set) update() {
 	s.t.Helper()
@@ -97,7 +97,7 @@ func (s *set) update() {
 	}
 }
 
-// move kills all pods, and all come back elsewhere.
+// move kills all pods, and restarts them at new addresses.
 func (s *set) move() {
 	s.t.Helper()
 	for _, p := range s.pods {
@@ -106,8 +106,8 @@ func (s *set) move() {
 	s.parallel()
 }
 
-// loseVolume takes a pod with its volume. It comes back with an empty one, and in the end the cell
-// has three voters again.
+// loseVolume kills pod i, restarts it with an empty volume, and waits until the cell has three
+// voters again.
 func (s *set) loseVolume(i int) {
 	s.t.Helper()
 	p := s.pods[i]
@@ -138,8 +138,8 @@ func (s *set) loseVolume(i int) {
 	}
 }
 
-// killAllBut kills the other pods. The one that is left cannot answer calls, and stays in service
-// all the same. Then they come back.
+// killAllBut kills every pod except left, and later restarts them. In between, the survivor has no
+// quorum, but must still pass its liveness and readiness probes.
 func (s *set) killAllBut(left int) {
 	s.t.Helper()
 	for i, p := range s.pods {
@@ -162,7 +162,7 @@ func (s *set) killAllBut(left int) {
 	s.ready()
 }
 
-// dial gives a client that knows the pods by their names.
+// dial returns a remote client that reaches the pods through their simulated DNS names.
 func (s *set) dial(ctx context.Context) *chubby.Client {
 	s.t.Helper()
 	o := chubby.DialOptions{Cell: "orders", Secret: []byte(strings.Repeat("s", 64))}
@@ -176,7 +176,7 @@ func (s *set) dial(ctx context.Context) *chubby.Client {
 	return c
 }
 
-// write writes one file more, and finds all that were written before.
+// write checks that the keys written so far still exist, and then writes one more key.
 func (s *set) write(what string) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), stepTimeout)

@@ -52,7 +52,7 @@ func startAPIServer(t *testing.T) *rest.Config {
 	return &rest.Config{Host: server.URL, QPS: -1, ContentConfig: rest.ContentConfig{ContentType: "application/json"}}
 }
 
-// fakeAPI stores ConfigMaps as the list of all writes. A resource version is a length of that list.
+// fakeAPI stores ConfigMaps as a list of all writes. The resource version is the number of writes.
 type fakeAPI struct {
 	mu      sync.Mutex
 	writes  []corev1.ConfigMap

@@ -60,7 +60,7 @@ func TestOrderNumbersHaveNoGapAcrossFailover(t *testing.T) {
 				t.Errorf("order %d was served by %s, and the one before by %s", number, by, leader)
 			}
 		}
-		delete(addrs, leader) // no client is sent there any more
+		delete(addrs, leader) // send no more orders to this replica
 		stop[leader]()
 		if err := <-ended; err != nil {
 			t.Error(err)

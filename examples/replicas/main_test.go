@@ -12,9 +12,9 @@ import (
 	"github.com/chubbygo/chubby/fence"
 )
 
-// A process that restarts on its data directory leads again with a larger fencing token. The cell
-// has one member for speed; examples/cluster tests three.
+// A process that restarts on its data directory leads again with a larger fencing token.
 func TestRestartedLeaderGetsLargerFencingToken(t *testing.T) {
+	// The cell has one member for speed. examples/cluster tests three members.
 	peers := map[string]string{"a": freeaddr.New(t)}
 	dir := t.TempDir()
 	lead := func() fence.Sequencer {
@@ -38,7 +38,7 @@ func TestRestartedLeaderGetsLargerFencingToken(t *testing.T) {
 	}
 }
 
-// writer is called when something is written.
+// writer is an io.Writer that calls the function on each write, and discards the data.
 type writer func()
 
 func (w writer) Write(p []byte) (int, error) {

@@ -21,11 +21,11 @@ import (
 
 var mysqlSource = flag.String("mysql", "", "a MySQL server to test with too, such as root@tcp(localhost:3306)/test; tables of the test come and go there")
 
-// database is one to test with.
+// database describes a database that the tests run against.
 type database struct {
 	driver, source string
 	levels         []sql.IsolationLevel
-	number         string // type of a column that counts its rows
+	number         string // SQL type of an auto-increment column
 }
 
 func (d *database) open(t *testing.T) *sql.DB {
@@ -38,8 +38,8 @@ func (d *database) open(t *testing.T) *sql.DB {
 	return db
 }
 
-// databases returns those that there are here: SQLite is a part of this program, others are started
-// if they are installed.
+// databases returns the databases available on this machine. SQLite is compiled in, PostgreSQL and
+// MariaDB are started if they are installed, and MySQL needs the -mysql flag.
 func databases(t *testing.T) map[string]*database {
 	levels := []sql.IsolationLevel{sql.LevelDefault, sql.LevelReadUncommitted, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable}
 	mysql := func(source string) *database {
@@ -61,14 +61,14 @@ func databases(t *testing.T) map[string]*database {
 	return all
 }
 
-// server is a program that stands for a database server, with a directory of its own.
+// server runs the programs of an installed database server in a temporary directory.
 type server struct {
 	bin, dir string
 	as       *syscall.SysProcAttr
 }
 
-// newServer returns nil if there is no such program. Servers do not run as root, so root runs them
-// as account.
+// newServer looks for program in PATH and then at the glob elsewhere, and returns nil if it is not
+// installed. Database servers refuse to run as root, so a root test runs them as the user account.
 func newServer(t *testing.T, program, elsewhere, account string) *server {
 	found, err := exec.LookPath(program)
 	if err != nil {
@@ -78,7 +78,7 @@ func newServer(t *testing.T, program, elsewhere, account string) *server {
 		}
 		found = all[len(all)-1]
 	}
-	dir, err := os.MkdirTemp("", "db") // a short path: that of a socket may have 100 bytes
+	dir, err := os.MkdirTemp("", "db") // keep the path short: socket paths are limited to about 100 bytes
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,8 +116,8 @@ func (s *server) run(t *testing.T, name string, args ...string) {
 	}
 }
 
-// postgres starts a PostgreSQL of its own and returns the directory of its socket, or "" if none is
-// installed.
+// postgres starts a private PostgreSQL server and returns the directory of its socket, or "" if
+// PostgreSQL is not installed.
 func postgres(t *testing.T) string {
 	s := newServer(t, "initdb", "/usr/lib/postgresql/*/bin/initdb", "postgres")
 	if s == nil {
@@ -130,7 +130,8 @@ func postgres(t *testing.T) string {
 	return s.dir
 }
 
-// mariadb starts a MariaDB of its own and returns its socket, or "" if none is installed.
+// mariadb starts a private MariaDB server and returns its socket, or "" if MariaDB is not
+// installed.
 func mariadb(t *testing.T) string {
 	s := newServer(t, "mariadb-install-db", "", "mysql")
 	if s == nil {
@@ -156,7 +157,7 @@ func mariadb(t *testing.T) string {
 		t.Fatal(err)
 	}
 	defer db.Close()
-	for { // it says nothing when it is ready
+	for { // poll, because the server does not signal that it is ready
 		if db.PingContext(t.Context()) == nil {
 			return socket
 		}

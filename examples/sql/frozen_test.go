@@ -27,7 +27,8 @@ func frozenGuard(bounded bool) *sqlfence.Guard {
 	return sqlfence.New("local", "/payer")
 }
 
-// TestMain also is the old leader of TestFrozenLeaderBlocksSuccessorOnlyIfUnbounded, in a process of its own.
+// TestMain runs the tests. In a child process, it instead acts as the old leader of
+// TestFrozenLeaderBlocksSuccessorOnlyIfUnbounded.
 func TestMain(m *testing.M) {
 	source := os.Getenv("OLD_LEADER_SOURCE")
 	if source == "" {
@@ -39,7 +40,8 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// oldLeader writes, and keeps its transaction open until its input ends.
+// oldLeader writes a row in a fenced transaction, and keeps the transaction open until stdin
+// closes.
 func oldLeader(source string, bounded bool) error {
 	db, err := sql.Open("pgx", source)
 	if err != nil {
@@ -56,8 +58,8 @@ func oldLeader(source string, bounded bool) error {
 	})
 }
 
-// With sqlfence.NewPostgres, a new leader can write while the old leader is frozen in a
-// transaction, which never commits. With sqlfence.New, the new leader has to wait.
+// An old leader that freezes inside a transaction blocks the new leader's writes with sqlfence.New,
+// but not with sqlfence.NewPostgres.
 func TestFrozenLeaderBlocksSuccessorOnlyIfUnbounded(t *testing.T) {
 	socket := postgres(t)
 	if socket == "" {
@@ -85,14 +87,15 @@ func TestFrozenLeaderBlocksSuccessorOnlyIfUnbounded(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), wait)
 			defer cancel()
 			began := time.Now()
-			// The successor's own bound is long, so that a slow machine does not end its
-			// transaction.
+			// The successor's own idle timeout is long, so that PostgreSQL does not abort the
+			// successor's transaction on a slow machine.
 			successor := sqlfence.NewPostgres("local", "/payer", time.Hour)
 			err := successor.Do(ctx, db, holder(1, 7), func(tx *sql.Tx) error { return write(tx, holder(1, 7)) })
 			t.Logf("the successor, after %v: %v", time.Since(began).Round(time.Millisecond), err)
 			if bounded && err != nil || !bounded && !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("the successor: %v", err)
 			}
+			// With an idle timeout, the old leader's transaction was aborted and cannot commit.
 			if err := resume(); (err != nil) != bounded {
 				t.Errorf("the old leader ended with %v", err)
 			}
@@ -106,7 +109,8 @@ func TestFrozenLeaderBlocksSuccessorOnlyIfUnbounded(t *testing.T) {
 	}
 }
 
-// freezeOldLeader starts oldLeader and stops it inside its transaction. resume lets it finish.
+// freezeOldLeader runs oldLeader in a child process, and freezes it with SIGSTOP inside its
+// transaction. resume lets the process finish, and returns its exit error.
 func freezeOldLeader(t *testing.T, source string, bounded bool) (resume func() error) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0])
 	cmd.Env = append(os.Environ(), "OLD_LEADER_SOURCE="+source, fmt.Sprint("OLD_LEADER_BOUNDED=", bounded))
@@ -116,7 +120,9 @@ func freezeOldLeader(t *testing.T, source string, bounded bool) (resume func() e
 	if err := errors.Join(errIn, errOut, cmd.Start()); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = cmd.Wait() }) // the end of the context has killed it, unless it was resumed
+	// Unless the process was resumed, cancelling t.Context() has killed it before this cleanup
+	// runs.
+	t.Cleanup(func() { _ = cmd.Wait() })
 	if _, err := bufio.NewReader(out).ReadString('\n'); err != nil {
 		t.Fatal("the old leader has not begun its work:", err)
 	}

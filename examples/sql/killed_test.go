@@ -74,8 +74,8 @@ func TestKilledLeaderInLongStatement(t *testing.T) {
 	}
 }
 
-// openKillable opens a database whose connections kill closes. Nothing can connect afterwards, so the
-// driver cannot cancel its statement either.
+// openKillable opens a database. kill simulates a crash by closing all its connections and refusing
+// new ones, so that the driver cannot cancel its running statement.
 func openKillable(t *testing.T, source string) (db *sql.DB, kill func()) {
 	config, err := pgx.ParseConfig(source)
 	if err != nil {

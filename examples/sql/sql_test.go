@@ -30,8 +30,8 @@ func write(tx *sql.Tx, s fence.Sequencer) error {
 	return err
 }
 
-// do is Guard.Do at an isolation level. It repeats a transaction that the database has ended, as a
-// program has to.
+// do runs a fenced write at the given isolation level. Like a real program, it retries a
+// transaction that the database has aborted.
 func do(t *testing.T, db *sql.DB, level sql.IsolationLevel, s fence.Sequencer) error {
 	if level == sql.LevelDefault {
 		return guard.Do(t.Context(), db, s, func(tx *sql.Tx) error { return write(tx, s) })
@@ -109,7 +109,7 @@ func TestGuardRejectsStaleHoldersInRealDatabases(t *testing.T) {
 	}
 }
 
-// ordered fails unless the work of all holders is there, in the order of their sequencers.
+// ordered checks that the work table has want rows, written in the order of their fencing tokens.
 func ordered(t *testing.T, db *sql.DB, want int) {
 	t.Helper()
 	rows, err := db.Query("SELECT epoch, generation FROM work ORDER BY n")
@@ -134,8 +134,8 @@ func ordered(t *testing.T, db *sql.DB, want int) {
 	}
 }
 
-// When the first transactions of a lock come at once, from several processes, one of them adds its
-// row and none fails.
+// firsts checks that a lock's first transactions all succeed when several connections race to
+// insert the lock's row.
 func firsts(t *testing.T, d *database) {
 	var all [4]*sql.DB
 	for i := range all {
@@ -155,17 +155,18 @@ func firsts(t *testing.T, d *database) {
 	}
 }
 
-// While a transaction is open, that of another holder waits for its end.
+// openTransactions checks that a holder's transaction waits until another holder's open transaction
+// has finished.
 func openTransactions(t *testing.T, d *database) {
 	a, b := d.open(t), d.open(t)
 	failed := errors.New("the work failed")
 	for i, c := range []struct {
 		first, second uint64 // generations
-		end, want     error  // of the first's work, and then for the second
+		end, want     error  // result of the first holder's work; expected result for the second
 	}{
 		{5, 7, nil, nil}, // an old holder is paused in its transaction
 		{9, 7, nil, fence.ErrStale},
-		{11, 10, failed, nil}, // the database has forgotten 11
+		{11, 10, failed, nil}, // the rollback discards generation 11
 	} {
 		open, first, second := make(chan bool), make(chan error, 1), make(chan error, 1)
 		resume := make(chan bool)
@@ -196,7 +197,7 @@ func openTransactions(t *testing.T, d *database) {
 	}
 }
 
-// Every lock has a row of its own, whatever its name.
+// names checks that each lock gets its own row, even if the paths are similar, long or unusual.
 func names(t *testing.T, d *database) {
 	db := d.open(t)
 	long := "/" + strings.Repeat("é", 2000)
@@ -211,7 +212,8 @@ func names(t *testing.T, d *database) {
 	}
 }
 
-// A holder that uses the SQL in the comment of sqlfence and one that uses sqlfence refuse each other.
+// otherLanguage checks the SQL that sqlfence's documentation offers for other languages: a holder
+// that uses this SQL and a holder that uses the Go package must fence each other out.
 func otherLanguage(t *testing.T, d *database) {
 	page, err := os.ReadFile("../../fence/sqlfence/sqlfence.go")
 	blocks := regexp.MustCompile(`(?s)\t((?:INSERT INTO|UPDATE) chubby_fence .*?;)\n`).

@@ -10,9 +10,9 @@ import (
 	"github.com/chubbygo/chubby/contrib/witness/witnesstest"
 )
 
-// The witness (tiebreaker) stored in SQL passes the conformance suite on each real database. The
-// test is in this module because the drivers are.
+// The witness (tiebreaker) stored in SQL passes the conformance suite on each real database.
 func TestSQLWitnessPassesConformance(t *testing.T) {
+	// This test is in examples/sql because this module has the database drivers.
 	for name, d := range databases(t) {
 		t.Run(name, func(t *testing.T) {
 			db := d.open(t)
@@ -32,7 +32,8 @@ func TestSQLWitnessPassesConformance(t *testing.T) {
 			}
 			witnesstest.Test(t, open("orders"))
 			witnesstest.Test(t, open("orders-2")) // another cell in the same table
-			switch name {                         // over a bad line, too
+			// Also test through a proxy that randomly breaks connections.
+			switch name {
 			case "postgres":
 				dir, rest, _ := strings.Cut(strings.TrimPrefix(d.source, "host="), " ")
 				host, port, _ := strings.Cut(witnesstest.Line(t, dir+"/.s.PGSQL.5432"), ":")

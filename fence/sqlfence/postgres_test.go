@@ -77,7 +77,8 @@ func (c *fakeConn) ExecContext(_ context.Context, query string, _ []driver.Named
 
 type fencedCall func(ctx context.Context, work func(*sql.Tx) error) error
 
-// forDoAndCheck runs test twice in virtual time, with a function that runs work in a fenced transaction.
+// forDoAndCheck runs test in virtual time, once for Guard.Do and once for Guard.Check. The function
+// fenced runs work in a transaction that is fenced by that method.
 func forDoAndCheck(t *testing.T, test func(t *testing.T, server *fakePostgres, g *Guard, fenced fencedCall)) {
 	token := fence.Sequencer{Cell: "local", Epoch: 1, Path: "/a", Mode: fence.Exclusive, Generation: 1}
 	for _, method := range []string{"Do", "Check"} {
@@ -106,8 +107,8 @@ func forDoAndCheck(t *testing.T, test func(t *testing.T, server *fakePostgres, g
 	}
 }
 
-// When many goroutines start fenced transactions through one Guard, only one of them waits for the
-// row lock in the database, and the rest wait inside the process.
+// Of many goroutines that start fenced transactions through one Guard, only one waits for the
+// database's row lock, while the rest wait inside the process.
 func TestOneWorkerWaitsInTheDatabase(t *testing.T) {
 	forDoAndCheck(t, func(t *testing.T, server *fakePostgres, g *Guard, fenced fencedCall) {
 		finish := make(chan struct{})

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// emptyDB is a database whose tables are empty. Real ones are tested in examples/sql.
+// emptyDB is a fake database whose tables are empty. Real databases are tested in examples/sql.
 type emptyDB struct {
 	restarts int // a restart breaks all connections
 }
@@ -21,7 +21,7 @@ func (d *emptyDB) Connect(context.Context) (driver.Conn, error) {
 
 func (d *emptyDB) Driver() driver.Driver { return nil }
 
-// emptyConn is a connection, and the rows of its queries.
+// emptyConn is a connection to emptyDB. It also serves as the empty result of each query.
 type emptyConn struct {
 	driver.Conn
 	db       *emptyDB
@@ -39,7 +39,8 @@ func (c *emptyConn) Close() error              { return nil }
 func (c *emptyConn) Columns() []string         { return []string{"content", "version"} }
 func (c *emptyConn) Next([]driver.Value) error { return io.EOF }
 
-// takeAll takes as many connections as the pool gives, up to 10, and returns what gives them back.
+// takeAll takes as many connections as the pool allows, up to 10. It returns their number and a
+// function that releases them.
 func takeAll(t *testing.T, db *sql.DB) (n int, release func()) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
@@ -58,9 +59,11 @@ func takeAll(t *testing.T, db *sql.DB) (n int, release func()) {
 	}
 }
 
-// The SQL witness client keeps one database connection for itself, so that it still works when the
-// application uses up the pool. It reserves nothing from a pool of one connection.
+// The SQL witness client reserves one database connection, so that the client still works when the
+// application exhausts the pool.
 func TestRegisterReservesOnePoolConnection(t *testing.T) {
+	// The keys are pool limits (0 is unlimited), and the values are the connections that the
+	// application gets. The client reserves nothing from a pool of one connection.
 	for limit, left := range map[int]int{0: 10, 1: 1, 4: 3} {
 		synctest.Test(t, func(t *testing.T) {
 			server := new(emptyDB)

@@ -12,11 +12,11 @@ import (
 	"testing"
 )
 
-// store is a register in memory. Without a fault it is a good one.
+// store is an in-memory witness store. It behaves correctly unless fault names a bug to simulate.
 type store struct {
 	fault string
 	mu    sync.Mutex
-	all   [][]byte // every value so far; the version is their number
+	all   [][]byte // every value written so far; the version is len(all)
 }
 
 func (s *store) Load(ctx context.Context) ([]byte, string, error) {
@@ -59,9 +59,10 @@ const (
 	anyVersion = "takes any version for a missing value"
 )
 
-// The conformance suite accepts a correct witness store. TestSuiteDetectsFaultyRegisters also runs
-// this test in a child process, where an environment variable makes the store faulty.
+// The conformance suite accepts a correct witness store.
 func TestSuiteAcceptsCorrectRegister(t *testing.T) {
+	// TestSuiteDetectsFaultyRegisters also runs this test in a child process, where the environment
+	// variable makes the store faulty.
 	s := &store{fault: os.Getenv(faultKey)}
 	if s.fault != "" && s.fault != anyVersion {
 		Race(t, func() Register { return s })

@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// The witness's HTTP client uses HTTP/1.1 even if the server offers HTTP/2, because HTTP/2 would
-// keep reusing a dead connection after a request times out.
+// The witness's HTTP client uses HTTP/1.1 even if the server offers HTTP/2.
 func TestConcurrentRequestsShareNoConnection(t *testing.T) {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) { io.WriteString(w, q.Proto) }))
 	s.EnableHTTP2 = true
@@ -21,6 +20,7 @@ func TestConcurrentRequestsShareNoConnection(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// HTTP/2 would keep reusing a dead connection after a request times out.
 	if a, err := Do(WithoutRedirects(http.Client{Transport: transport}), q); err != nil || string(a.Body) != "HTTP/1.1" {
 		t.Errorf("%+v, %v; want HTTP/1.1, where each request has its connection", a, err)
 	}
