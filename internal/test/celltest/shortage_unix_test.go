@@ -16,9 +16,10 @@ import (
 )
 
 // A node keeps running when its program uses up all file descriptors, and takes snapshots again
-// afterwards. The test runs in a child process, because the limit applies to the whole process.
+// afterwards.
 func TestNodeSurvivesFileDescriptorExhaustion(t *testing.T) {
 	skipIfShort(t)
+	// Run in a child process, because the descriptor limit applies to the whole process.
 	if os.Getenv(fewDescriptors) == "" {
 		child := exec.Command(os.Args[0], "-test.run=^TestNodeSurvivesFileDescriptorExhaustion$")
 		child.Env = append(os.Environ(), fewDescriptors+"=1")
@@ -51,8 +52,8 @@ func TestNodeSurvivesFileDescriptorExhaustion(t *testing.T) {
 	}
 }
 
-// takeDescriptors uses up all but a few file descriptors. Once those are in use too, it takes every
-// descriptor that becomes free.
+// takeDescriptors uses up all but a few file descriptors. Once the node has opened those too, a
+// goroutine takes every descriptor that becomes free, until release is called.
 func takeDescriptors(ctx context.Context, few int) (release func()) {
 	var files []*os.File
 	take := func() bool {

@@ -16,7 +16,8 @@ import (
 // clientUplink connects remote clients to the cell. A failure closes their connections.
 type clientUplink struct {
 	chubby.Network
-	dropsDials bool // a dial during the failure hangs until it is given up; otherwise it fails at once
+	// During a failure, a dial hangs until it is cancelled, instead of failing immediately.
+	dropsDials bool
 
 	mu     sync.Mutex
 	failed bool
@@ -52,8 +53,8 @@ func (u *clientUplink) setFailed(failed bool) {
 	}
 }
 
-// lockWithShortLeases lets n remote clients take a lock each. Their KeepAlives are spread over time.
-// uplink may be nil.
+// lockWithShortLeases creates n remote clients that each take a lock. The clients start at
+// different times, so that their lease renewals are spread out. uplink may be nil.
 func lockWithShortLeases(t *testing.T, cell *chubbytest.Cell, n int, lease time.Duration, uplink *clientUplink) (locks []*chubby.Lock) {
 	t.Helper()
 	for i := range n {
@@ -81,8 +82,8 @@ func wantLocksKept(t *testing.T, locks []*chubby.Lock) {
 	}
 }
 
-// After an outage of the whole network, remote holders with a lease of 2 s reconnect in time to
-// keep their locks, although one member is still unavailable.
+// Remote clients with 2 s leases keep their locks through a total network outage, even if one
+// member stays unavailable afterwards.
 func TestShortLeaseHolderReconnectsInTime(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
@@ -115,14 +116,15 @@ func TestShortLeaseHolderReconnectsInTime(t *testing.T) {
 	}
 }
 
-// Holders with a lease of 1 s keep their locks through a series of outages that are too short to
-// depose the Raft leader.
+// Clients with 1 s leases keep their locks through a series of outages that are too short to depose
+// the Raft leader.
 func TestShortLeasesSurviveRepeatedOutages(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		locks := lockWithShortLeases(t, cell, 4, time.Second, nil)
 		for range 6 {
-			// After a slow answer the leader waits longer for its quorum.
+			// Provoke a slow response, after which the Raft leader waits longer for its quorum before it
+			// steps down.
 			follower := (cell.Index(cell.Leader()) + 1) % 3
 			cell.Stall(follower)
 			time.Sleep(600 * time.Millisecond)

@@ -48,7 +48,8 @@ func TestLockContextIsCancelledWhileLoggerHangs(t *testing.T) {
 			})
 		}()
 		<-running
-		if _, err := client.Lock(t.Context(), "/b", chubby.MaxHold(100*time.Millisecond)); err != nil { // which is told of when it ends
+		// The client logs a line when this lock's MaxHold expires, and that call hangs.
+		if _, err := client.Lock(t.Context(), "/b", chubby.MaxHold(100*time.Millisecond)); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 3 {

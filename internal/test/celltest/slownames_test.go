@@ -30,13 +30,14 @@ func TestRelayDoesNotWaitForSlowDNS(t *testing.T) {
 	t.Parallel()
 	var slow atomic.Bool
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
-		for _, id := range []string{"n1", "n2", "n0"} { // so that each has dialled the others
+		// Let each member be the Raft leader once, so that every member has dialled its peers.
+		for _, id := range []string{"n1", "n2", "n0"} {
 			if err := cell.Leader().TransferLeadership(within(t, time.Minute), id); err != nil {
 				t.Fatal(err)
 			}
 			mustSet(t, cell.Node(0), "/a", id)
 		}
-		time.Sleep(time.Minute) // no answer of the name service is cached any more
+		time.Sleep(time.Minute) // let all cached DNS results expire
 		slow.Store(true)
 		cell.Cut(0, 2)
 		cell.Cut(2, 0)
@@ -52,13 +53,14 @@ func TestFailoverDoesNotWaitForSlowDNS(t *testing.T) {
 	t.Parallel()
 	var slow atomic.Bool
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
-		for _, id := range []string{"n0", "n1", "n2"} { // so that each has dialled the others
+		// Let each member be the Raft leader once, so that every member has dialled its peers.
+		for _, id := range []string{"n0", "n1", "n2"} {
 			if err := cell.Leader().TransferLeadership(within(t, time.Minute), id); err != nil {
 				t.Fatal(err)
 			}
 			mustSet(t, cell.Node(0), "/a", id)
 		}
-		time.Sleep(time.Minute) // no answer of the name service is cached any more
+		time.Sleep(time.Minute) // let all cached DNS results expire
 		lead := cell.Index(cell.Leader())
 		rest := others(3, lead)
 		slow.Store(true)

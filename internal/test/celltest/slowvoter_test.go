@@ -10,7 +10,7 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// writeSteadily begins a write on n every 20 ms, until the returned function is called.
+// writeSteadily starts a write on n every 20 ms, until the returned function is called.
 func writeSteadily(n *chubby.Node) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var writers sync.WaitGroup
@@ -22,7 +22,8 @@ func writeSteadily(n *chubby.Node) (stop func()) {
 	return func() { cancel(); writers.Wait() }
 }
 
-// A new member that a slow disk keeps a few writes behind gets its vote while the writes go on.
+// A new member is promoted to voter under constant writes, even if its slow disk keeps it a few
+// writes behind.
 func TestSlowMemberGetsVoteUnderLoad(t *testing.T) {
 	t.Parallel()
 	for name, expect := range map[string]int{"with disks": 0, "without disks": 3} {

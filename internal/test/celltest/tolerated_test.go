@@ -26,7 +26,7 @@ func splitByRole(t *testing.T, all []replicaProcess) (leader replicaProcess, oth
 }
 
 // The number of failures that the Raft leader says it can tolerate (Status.Tolerated) drops soon
-// after a voter crashes, even if the voter restarts empty. A connection reset does not lower it.
+// after a voter crashes, but not after a connection reset.
 func TestToleratedDropsOnCrashButNotOnReset(t *testing.T) {
 	const lag = 101 * time.Millisecond // just over half of the default HeartbeatTimeout
 	for _, event := range []string{"crash", "crash and restart", "reset"} {
@@ -55,8 +55,8 @@ func TestToleratedDropsOnCrashButNotOnReset(t *testing.T) {
 	}
 }
 
-// A new Raft leader's Status.Tolerated excludes a voter that became unreachable before the
-// election.
+// When a new Raft leader reports how many failures it can tolerate, it does not count on a voter
+// that became unreachable before the election.
 func TestNewRaftLeaderDoesNotCountUnreachableVoter(t *testing.T) {
 	inBubble(t, 5, func(t *testing.T, cell *chubbytest.Cell) {
 		old := cell.Index(cell.Leader())
@@ -67,7 +67,9 @@ func TestNewRaftLeaderDoesNotCountUnreachableVoter(t *testing.T) {
 		if err := cell.Node(old).TransferLeadership(within(t, time.Minute), next.Status().ID); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Second) // one HeartbeatTimeout; a silence counts only after five
+		// Wait only one HeartbeatTimeout. The new Raft leader would need five to find out by itself
+		// that the voter is unreachable.
+		time.Sleep(time.Second)
 		if s := next.Status(); s.Role != chubby.RoleLeader || s.Tolerated != 1 {
 			t.Errorf("the %s says that %d may fail, want the leader to say 1", s.Role, s.Tolerated)
 		}

@@ -13,15 +13,15 @@ import (
 
 func expectThree(o *chubby.Options) { o.Expect = 3 }
 
-// hasVote reports whether node i votes, by the latest configuration that another node has.
+// hasVote reports whether node i is a voter in the latest Raft configuration that seenBy has.
 func hasVote(seenBy *chubby.Node, i int) bool {
 	return slices.ContainsFunc(seenBy.Status().Members, func(m chubby.Member) bool {
 		return m.ID == fmt.Sprint("n", i) && m.Voter
 	})
 }
 
-// awaitTrue polls a condition every 2 ms, which is less than the message delay in the tests that
-// depend on it.
+// awaitTrue waits until ok returns true. It polls every 2 ms, which is less than the message delay
+// of the tests that must act before a message arrives.
 func awaitTrue(t *testing.T, most time.Duration, what string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(most); !ok(); time.Sleep(2 * time.Millisecond) {
@@ -32,7 +32,7 @@ func awaitTrue(t *testing.T, most time.Duration, what string, ok func() bool) {
 }
 
 // When two partitioned voters reconnect, they get their votes back from the replicas that replaced
-// them, even if one of those replicas has become the Raft leader.
+// them, even if a replacement has become the Raft leader.
 func TestZoneGetsItsVotesBack(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -56,8 +56,8 @@ func TestZoneGetsItsVotesBack(t *testing.T) {
 	}, expectThree)
 }
 
-// A four-member cell elects a new Raft leader when the old leader crashes halfway through demoting
-// or removing a member, so that only the affected member knows of the change.
+// A four-member cell elects a new Raft leader if the old leader crashes when a member's demotion or
+// removal has reached only that member.
 func TestElectionSucceedsAfterPartialDemotion(t *testing.T) {
 	t.Parallel()
 	check := func(t *testing.T, cell *chubbytest.Cell, leader int) {
@@ -68,7 +68,8 @@ func TestElectionSucceedsAfterPartialDemotion(t *testing.T) {
 			t.Errorf("three of four voters run: %v", err)
 		}
 	}
-	// The entry leaves the leader at once. These lines lose it, and that to the member does not.
+	// The Raft leader sends the configuration change immediately. cutOthers cuts the connections in
+	// advance, so that the change reaches only the affected member.
 	cutOthers := func(cell *chubbytest.Cell, leader int) {
 		cell.Cut(leader, (leader+2)%4)
 		cell.Cut(leader, (leader+3)%4)
@@ -78,7 +79,7 @@ func TestElectionSucceedsAfterPartialDemotion(t *testing.T) {
 			leader := cell.Index(cell.Leader())
 			time.Sleep(time.Second)
 			cutOthers(cell, leader)
-			// Any outcome will do.
+			// The result does not matter, because the removal only has to start.
 			_ = cell.Node(leader).RemoveMember(within(t, 100*time.Millisecond), fmt.Sprint("n", (leader+1)%4))
 			check(t, cell, leader)
 		})

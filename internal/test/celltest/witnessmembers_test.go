@@ -36,7 +36,8 @@ func TestPairGrowingToThreeSurvivesAnyCrash(t *testing.T) {
 					victim = third
 				case "leader, ahead of the follower":
 					p.Cut(p.lead, p.other)
-					p.Node(p.lead).Set(within(t, time.Millisecond), "/ahead", nil) // it need not be committed
+					// Put the Raft leader's log ahead of the follower's. The write does not have to commit.
+					p.Node(p.lead).Set(within(t, time.Millisecond), "/ahead", nil)
 				}
 				p.Crash(victim)
 				p.Heal()
@@ -46,15 +47,15 @@ func TestPairGrowingToThreeSurvivesAnyCrash(t *testing.T) {
 	}
 }
 
-// When one node of a pair with a witness is swapped, the new node accepts writes even if the Raft
-// leader crashes right after removing the old node.
+// When a new node replaces one of two nodes with a witness, the cell accepts writes even if the
+// Raft leader crashes right after removing the old node.
 func TestPairSurvivesLeaderCrashDuringNodeSwap(t *testing.T) {
 	t.Parallel()
 	for _, pause := range []time.Duration{0, time.Second} {
 		inPair(t, func(t *testing.T, p testPair) {
 			third := p.Add()
 			awaitReady(t, p.Node(third))
-			time.Sleep(pause) // with a pause the witness has lost its vote in between
+			time.Sleep(pause) // during a pause, the cell of three nodes revokes the witness's vote
 			if err := p.Node(p.lead).RemoveMember(within(t, time.Minute), fmt.Sprint("n", p.other)); err != nil {
 				t.Fatal(err)
 			}
@@ -64,8 +65,8 @@ func TestPairSurvivesLeaderCrashDuringNodeSwap(t *testing.T) {
 	}
 }
 
-// A pair keeps its witness when AutoReplace replaces a dead node with a spare, so the spare
-// survives the Raft leader's crash.
+// A two-node cell keeps its witness when AutoReplace replaces a dead node with a spare, so the cell
+// survives the Raft leader's crash afterwards.
 func TestPairKeepsWitnessWhenSpareReplacesNode(t *testing.T) {
 	t.Parallel()
 	for at := time.Duration(0); at < 200*time.Millisecond; at += 70 * time.Millisecond {
@@ -124,7 +125,9 @@ func TestWitnessLosesVoteBeforeThirdNodeIsReady(t *testing.T) {
 func TestThirdNodeIsUnreadyWhileLeaderRunsAlone(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
-		for range 4 { // a line that flaps keeps the other node from being a holder for seconds
+		// After repeated partitions, the Raft leader waits for seconds before it records in the witness
+		// that the other node is up to date.
+		for range 4 {
 			p.Partition([]int{p.other})
 			time.Sleep(time.Second)
 			p.Heal()
@@ -161,8 +164,8 @@ func TestThirdNodeIsUnreadyWhileWitnessIsOutdated(t *testing.T) {
 	}
 }
 
-// Two replicas without disks that both restart bootstrap a new cell, which takes over the witness
-// and survives a crash.
+// When both diskless replicas restart, they bootstrap a new cell that takes over the old cell's
+// witness and survives a crash.
 func TestNewDisklessCellTakesOverWitness(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {

@@ -14,7 +14,7 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// oddStore is a register whose Swap each test supplies.
+// oddStore is a witness store for which each test supplies its own Swap.
 type oddStore struct {
 	swap func(ctx context.Context, version string, value []byte) error
 
@@ -38,7 +38,7 @@ func (s *oddStore) Swap(ctx context.Context, version string, value []byte) error
 	return s.swap(ctx, version, value)
 }
 
-// swapAfter compares the version, and replaces the value after d.
+// swapAfter checks the version, and replaces the value d later. The two steps are not atomic.
 func (s *oddStore) swapAfter(d time.Duration, version string, value []byte) error {
 	if _, now, _ := s.Load(context.Background()); now != version {
 		return errOtherVersion
@@ -54,8 +54,8 @@ func (s *oddStore) newPair(t *testing.T) *chubbytest.Cell {
 	return chubbytest.NewCell(t, 2, func(o *chubby.Options) { o.Witness = s })
 }
 
-// judgeStore waits up to a minute for the witness to get its vote, and returns the Raft leader's
-// last status of the witness.
+// judgeStore waits up to a minute for the witness to get its vote, and returns the witness status
+// that the Raft leader reported last.
 func judgeStore(cell *chubbytest.Cell) (w chubby.WitnessStatus) {
 	for end := time.Now().Add(time.Minute); !w.Votes && time.Now().Before(end); time.Sleep(time.Second) {
 		w = cell.Leader().Status().Witness
@@ -98,8 +98,7 @@ func TestNonAtomicWitnessStoreIsRefusedUntilRestart(t *testing.T) {
 	})
 }
 
-// A cell refuses to use a store as its witness if the store does not check versions on writes, even
-// when rate limiting makes some writes fail. A rate-limited store that checks is accepted.
+// A cell accepts a rate-limited store as its witness only if the store checks versions on writes.
 func TestThrottledWitnessStoreMustCompareVersions(t *testing.T) {
 	t.Parallel()
 	for _, compares := range []bool{false, true} {

@@ -14,7 +14,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// gatedRegister is a register whose requests first call a gate function, and fail with its error.
+// gatedRegister is a witness store whose requests first call a gate function, and fail if the gate
+// returns an error.
 type gatedRegister struct {
 	register
 	gate atomic.Pointer[func(ctx context.Context, node string, writes bool) error]
@@ -53,7 +54,8 @@ func (l registerLine) Swap(ctx context.Context, version string, value []byte) er
 	return l.to.Swap(ctx, version, value)
 }
 
-// testPair is a cell of two nodes and a witness. lead is the node that led it at first.
+// testPair is a cell of two nodes and a witness. lead is the index of the initial Raft leader, and
+// other is the index of the follower.
 type testPair struct {
 	*chubbytest.Cell
 	store       *gatedRegister
@@ -78,7 +80,7 @@ func inPair(t *testing.T, f func(t *testing.T, p testPair), opts ...func(*chubby
 	})
 }
 
-// slowHeartbeat makes minutes of virtual time cheap.
+// slowHeartbeat makes heartbeats rare, so that minutes of virtual time cost little CPU.
 func slowHeartbeat(o *chubby.Options) {
 	o.HeartbeatTimeout, o.SessionLease = 5*time.Second, 5*time.Minute
 }
@@ -90,7 +92,8 @@ func awaitReady(t *testing.T, n *chubby.Node) {
 	}
 }
 
-// awaitStatus waits until the status of a node is as wanted.
+// awaitStatus waits until the status of n satisfies is. want describes the condition for the
+// failure message.
 func awaitStatus(t *testing.T, n *chubby.Node, timeout time.Duration, want string, is func(chubby.Status) bool) {
 	t.Helper()
 	for began := time.Now(); !is(n.Status()); time.Sleep(max(time.Since(began)/20, time.Millisecond)) {
@@ -160,7 +163,7 @@ func TestReadyPairSurvivesImmediateLeaderCrash(t *testing.T) {
 }
 
 // When two nodes with a witness lose contact, each stops reporting ready until the witness has
-// chosen which node continues, because the other node may already have taken over.
+// chosen which node continues.
 func TestPairIsNotReadyWhileWaitingForSlowPeer(t *testing.T) {
 	t.Parallel()
 	const heartbeat = 200 * time.Millisecond
@@ -176,6 +179,7 @@ func TestPairIsNotReadyWhileWaitingForSlowPeer(t *testing.T) {
 		p.Partition([]int{0}, []int{1})
 		time.Sleep(2 * heartbeat)
 		for _, n := range p.Nodes() {
+			// Until the witness has chosen, a node cannot know whether its peer has taken over.
 			if s := n.Status(); s.Ready && len(s.Witness.Holders) != 1 {
 				t.Errorf("%s is %s and ready, with the witness %+v", s.ID, s.Role, s.Witness)
 			}
@@ -183,7 +187,8 @@ func TestPairIsNotReadyWhileWaitingForSlowPeer(t *testing.T) {
 	}, func(o *chubby.Options) { o.HeartbeatTimeout = heartbeat })
 }
 
-// Both nodes stay ready during a witness outage, and a node that restarts becomes ready again.
+// Both nodes of a two-node cell stay ready during a witness outage, and a node that restarts
+// becomes ready again.
 func TestWitnessOutageLeavesNodesReady(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
@@ -199,8 +204,7 @@ func TestWitnessOutageLeavesNodesReady(t *testing.T) {
 	}, slowHeartbeat)
 }
 
-// A rolling update can add a witness to a pair: each restarted node becomes ready, and the pair
-// then survives a crash.
+// A rolling update can add a witness to a two-node cell, which then survives a crash.
 func TestRollingUpdateAddsWitness(t *testing.T) {
 	t.Parallel()
 	store, updated := new(gatedRegister), make(map[string]bool)
@@ -242,7 +246,7 @@ func TestNodeReportsMissingWriteAccessToWitness(t *testing.T) {
 			} else {
 				time.Sleep(12 * time.Minute)
 			}
-			for range 10 { // a read that succeeds does not hide it
+			for range 10 { // successful reads of the witness must not clear the write error
 				time.Sleep(7 * time.Second)
 				s, tolerated := p.Node(p.other).Status(), p.Node(p.lead).Status().Tolerated
 				if s.Witness.Trouble != "access denied" || s.Ready == restart || tolerated != 0 {
@@ -282,8 +286,8 @@ func TestPairRegainsToleranceWithSlowDiskUnderLoad(t *testing.T) {
 	}
 }
 
-// A pair with a witness tolerates a failure again within 5 s of each restart, if the restarts are
-// more than a minute apart.
+// A cell of two nodes and a witness is fault tolerant again within 5 s of each node restart, if the
+// restarts are over a minute apart.
 func TestRareRestartsDoNotCountAsFlapping(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -21,7 +21,7 @@ func TestSurvivorKeepsLockWithSlowWitnessStore(t *testing.T) {
 				return ctx.Err()
 			}
 		})
-		time.Sleep(40 * time.Second) // The leader checks the register every 10 s.
+		time.Sleep(40 * time.Second) // The Raft leader checks the witness every 10 s.
 
 		p.Crash(p.other)
 		if _, err := p.Node(p.lead).Set(within(t, 3*response+time.Second), "/a", nil); err != nil {
@@ -42,7 +42,7 @@ func TestLoneNodeChangesVotersWhileWitnessStoreIsDown(t *testing.T) {
 		p.Crash(p.other)
 		mustSet(t, survivor, "/a", "")
 		p.store.change(func() { p.store.down = true })
-		time.Sleep(15 * time.Second) // The survivor's next check of the register fails.
+		time.Sleep(15 * time.Second) // The survivor's next check of the witness fails.
 
 		added := p.Node(p.Add())
 		awaitReady(t, added)

@@ -12,8 +12,7 @@ import (
 	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
-// In a cell of two nodes and a witness, Status shows which nodes have the newest writes. A node
-// that missed writes and restarts alone tells the operator to start the other node.
+// In a cell of two nodes and a witness, Status shows which nodes have the newest writes.
 func TestWitnessStatusNamesNodesWithNewestWrites(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -45,6 +44,7 @@ func TestWitnessStatusNamesNodesWithNewestWrites(t *testing.T) {
 		cell.Restart(1)
 		time.Sleep(10 * time.Second)
 		want(1, 1, 0, "n0")
+		// n1 missed writes and has restarted alone, so it must tell the operator to start n0.
 		if w, want := cell.Node(1).Status().Waits, "n0 alone has the newest writes, since "+since.UTC().Format(time.DateTime)+" UTC: start it."; !strings.Contains(w, want) {
 			t.Errorf("n1 waits for %q, want %q", w, want)
 		}
@@ -59,8 +59,8 @@ func TestWitnessStatusNamesNodesWithNewestWrites(t *testing.T) {
 	})
 }
 
-// A node of a pair that restarts without the Witness option reports this in its Status, and says
-// how to fix it.
+// When one of two nodes with a witness restarts without the Witness option, its Status reports the
+// mistake and how to fix it.
 func TestStatusReportsMissingWitnessOption(t *testing.T) {
 	t.Parallel()
 	r, forgets := &register{}, false
@@ -112,8 +112,8 @@ func TestWitnessOutageIsLoggedOncePerNode(t *testing.T) {
 	}, logs.options, func(o *chubby.Options) { o.HeartbeatTimeout, o.SessionLease = 20*time.Second, 10*time.Minute })
 }
 
-// The Raft leader of a pair logs once that it continues alone and once that its peer has caught up.
-// It logs a rolled-back witness as an error.
+// The Raft leader of a two-node cell logs one line when it continues alone, when its peer catches
+// up, and when the witness is rolled back.
 func TestPairLogsRunningAloneAndWitnessRollback(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -157,7 +157,8 @@ func TestPairLogsRunningAloneAndWitnessRollback(t *testing.T) {
 	}, logs.options)
 }
 
-// A new remote client can connect and write while either node of a pair with a witness is down.
+// A new remote client can connect to a cell of two nodes and a witness, and write, while either
+// node is down.
 func TestDialWorksWhileOneNodeOfPairIsDown(t *testing.T) {
 	t.Parallel()
 	r := &register{takes: 5 * time.Millisecond}

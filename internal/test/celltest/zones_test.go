@@ -22,7 +22,8 @@ func (z zoneLayout) zoneOf(id string) string {
 
 func (z zoneLayout) setZone(o *chubby.Options) { o.Zone = z.zoneOf(o.ID) }
 
-// countVotes returns the votes of each zone in the latest configuration that n has.
+// countVotes returns the number of voters in each zone, in the latest Raft configuration that n
+// has.
 func (z zoneLayout) countVotes(n *chubby.Node) map[string]int {
 	votes := make(map[string]int)
 	for _, m := range n.Status().Members {
@@ -33,7 +34,7 @@ func (z zoneLayout) countVotes(n *chubby.Node) map[string]int {
 	return votes
 }
 
-// awaitVotes waits until the zones have the given votes.
+// awaitVotes waits until each zone has the wanted number of voters.
 func (z zoneLayout) awaitVotes(t *testing.T, cell *chubbytest.Cell, want map[string]int) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); ; time.Sleep(200 * time.Millisecond) {
@@ -72,13 +73,13 @@ func TestCellSurvivesLossOfAnyZone(t *testing.T) {
 						cell.Add()
 					}
 					c.zones.awaitVotes(t, cell, c.votes)
-					for _, n := range cell.Nodes() { // also those that get no vote
+					for _, n := range cell.Nodes() { // including the nonvoters
 						if err := n.WaitReady(within(t, time.Minute)); err != nil {
 							t.Fatal(err)
 						}
 					}
 					c.zones.awaitVotes(t, cell, c.votes)
-					time.Sleep(time.Second) // for the last change to be committed
+					time.Sleep(time.Second) // let the last membership change commit
 					var down []int
 					for i, zone := range c.zones {
 						if zone == lost {
@@ -105,7 +106,7 @@ func TestClosingVoterPassesVoteWithinZone(t *testing.T) {
 	const zones zoneLayout = "abca"
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
-		time.Sleep(5 * time.Second) // for the Raft leader to learn the zones
+		time.Sleep(5 * time.Second) // let the Raft leader learn the zones
 		added := cell.Add()
 		if err := cell.Node(added).WaitReady(within(t, time.Minute)); err != nil {
 			t.Fatal(err)
@@ -133,13 +134,14 @@ func TestZonesMoveNoVoteWithDisks(t *testing.T) {
 	}, zones.setZone, func(o *chubby.Options) { o.AutoReplace = 10 * time.Second })
 }
 
-// Two new replicas that raise the number of votes per zone are not both ready before they vote.
+// When two new replicas together allow more voters per availability zone, at least one of them is a
+// voter by the time both report ready.
 func TestReplicasThatRaiseZoneQuotaAreReadyWithVotes(t *testing.T) {
 	t.Parallel()
 	const zones zoneLayout = "abcab"
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
-		time.Sleep(15 * time.Second) // for the first three to pass their trial
+		time.Sleep(15 * time.Second) // let the first three replicas finish their probation after startup
 		added := []int{cell.Add(), cell.Add()}
 		for _, i := range added {
 			if err := cell.Node(i).WaitReady(within(t, time.Minute)); err != nil {

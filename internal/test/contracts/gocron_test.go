@@ -71,8 +71,8 @@ func schedule(t *testing.T, cell *chubbytest.Cell, option func(i int) gocron.Job
 	return runs
 }
 
-// check requires about one run per interval, allowing for the runs that a crash costs. At most
-// close pairs of runs may be less than half an interval apart.
+// check requires about one run per interval, allowing for the runs that a crash costs. The
+// parameter close is how many pairs of runs may be less than half an interval apart.
 func check(t *testing.T, runs []time.Time, close int) {
 	t.Helper()
 	for i := 1; i < len(runs); i++ {
@@ -115,6 +115,6 @@ func TestGocronElectorRunsJobOnlyOnLeader(t *testing.T) {
 			}
 			t.Cleanup(func() { e.Close() })
 			return gocron.WithDistributedElector(e)
-		}), 1) // the next leader's scheduler has its own timing
+		}), 1) // one run may come early, because the next leader's scheduler has its own timing
 	})
 }

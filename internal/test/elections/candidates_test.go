@@ -31,8 +31,8 @@ func (s *stage) wantCandidates(want string) {
 	}
 }
 
-// Candidates lists an election's leader first, followed by the standbys in the order in which they
-// would take over. Candidates without a Priority are counted but not named.
+// Client.Candidates lists an election's leader first, followed by the standbys in the order in
+// which they would take over.
 func TestCandidatesAreListedInSuccessionOrder(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		s.wantCandidates("; 0 others")
@@ -43,6 +43,7 @@ func TestCandidatesAreListedInSuccessionOrder(t *testing.T) {
 		}
 		s.startNamed("late", healthy, ordered(9))
 		time.Sleep(time.Second)
+		// c5 has no Priority, so it is counted but not named.
 		s.wantCandidates("c0 0 leads, c2 5, c3 1, c1 1, c4 -2, late 9 new; 1 others")
 		stops[0]()
 		time.Sleep(time.Second)
@@ -50,8 +51,8 @@ func TestCandidatesAreListedInSuccessionOrder(t *testing.T) {
 	})
 }
 
-// When a candidate with higher priority displaces the leader, the leader's function is cancelled
-// with ErrStepDown and keeps the lock until it returns. RunLeader then campaigns again.
+// A leader that a higher-priority candidate displaces is cancelled with ErrStepDown, and keeps the
+// lock until its function returns.
 func TestPreemptedLeaderKeepsLockUntilItReturns(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		c := s.cell.Node(0)
@@ -74,14 +75,15 @@ func TestPreemptedLeaderKeepsLockUntilItReturns(t *testing.T) {
 			s.must(c.CheckSequencer(l.Context(), l.Sequencer()))
 			return errors.New("a batch was cut off")
 		}, chubby.Priority(0))
+		// RunLeader must have logged the function's error and campaigned again.
 		if err != nil || terms != 2 || len(s.log.with("a batch was cut off")) != 1 {
 			s.Errorf("RunLeader returned %v after %d terms; the log has %q", err, terms, s.log.with("stepping down"))
 		}
 	})
 }
 
-// A candidate without read permission on the election's path can still become leader, but it logs
-// that its Priority has no effect and cannot call Switchover.
+// A candidate without read permission on the election's path can still become leader, and logs that
+// its Priority has no effect.
 func TestPriorityNeedsReadPermission(t *testing.T) {
 	run(t, "", 3, withDir, func(s *stage) {
 		c, ctx := s.cell.Node(0), s.Context()
@@ -107,7 +109,8 @@ func TestPriorityNeedsReadPermission(t *testing.T) {
 		time.Sleep(6 * time.Second)
 		s.switchover("n2", time.Minute, nil)
 
-		// Now n1 waits outside the queue, behind n0, and hears nothing of the loss of its right.
+		// n0 has the higher priority, so n1 waits outside the lock's queue. n1 gets no notification
+		// when it loses its read permission, but must still join the queue after n0 stops.
 		stop = s.on(0, healthy, ordered(1))
 		time.Sleep(6 * time.Second)
 		s.must(errOf(c.Set(ctx, "/acl/readers", []byte("n0,n2"))))

@@ -55,7 +55,9 @@ func TestPreferredReplicaPreemptsAfterEachRestart(t *testing.T) {
 			for range times + 1 {
 				c := s.cell.DialWith(func(o *chubby.DialOptions) { o.ReleaseOnCrash = true })
 				stop := s.start(c, "preferred", healthy, ordered(1, chubby.Preempt(time.Second)))
-				time.Sleep(12 * time.Second) // its own probation, and then that of the stand-in
+				// Wait while the restarted replica counts as a new candidate, and then while the standby
+				// that led in its place does.
+				time.Sleep(12 * time.Second)
 				s.wantLeader("preferred")
 				if lines := s.log.with("makes no more room"); len(lines) > 1 {
 					s.Errorf("the warnings are %q, want at most that of the stand-in", lines)

@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby/chubbyhttp"
 )
 
-// The status page marks the winner of the application's election with a star, not the Raft leader.
-// The page omits the election when key names are hidden by HideNames or access control.
+// The status page puts its star on the winner of the application's election, not on the Raft
+// leader.
 func TestStatusPageHighlightsApplicationLeader(t *testing.T) {
 	run(t, "", 3, withDir, func(s *stage) {
 		raftLeader := s.cell.Index(s.cell.Leader())
@@ -28,6 +28,7 @@ func TestStatusPageHighlightsApplicationLeader(t *testing.T) {
 		}
 		s.wantText(fetch(chubbyhttp.Handler("", node), "/?q=unrelated", "text/html"), card)
 
+		// The page omits the election when HideNames or access control hides key names.
 		s.wantText(fetch(chubbyhttp.Pages{HideNames: true}.Handler("", node), "/", "text/html"), "!"+path, "!<b>leads")
 		s.restrictReading()
 		s.wantText(fetch(chubbyhttp.Handler("", node), "/", "text/html"), "!"+path, "!<b>leads")

@@ -100,7 +100,7 @@ func TestStuckRemoteLeaderIsReported(t *testing.T) {
 }
 
 // When an operator evicts a leader but its function keeps running, the status page warns about that
-// former leader. The page does not suggest chubby evict, which would remove the new leader.
+// former leader.
 func TestEvictedLeaderThatKeepsRunningIsReported(t *testing.T) {
 	run(t, "", 2, withDir, func(s *stage) {
 		s.startStuck(s.cell.Node(0).Client, nil)
@@ -111,6 +111,7 @@ func TestEvictedLeaderThatKeepsRunningIsReported(t *testing.T) {
 		time.Sleep(40 * time.Second)
 		s.wantLeader("n1")
 		page := fetch(chubbyhttp.Handler("", s.cell.Node(1)), "/", "text/html")
+		// The page must not suggest chubby evict, which would remove the new leader.
 		s.wantText(page, "DEGRADED", "n0 no longer leads "+path, "!evict")
 	})
 }
@@ -139,7 +140,7 @@ func TestStuckLeaderKeepsHiddenPathSecret(t *testing.T) {
 	})
 }
 
-// The liveness probe refuses a limit that is not a positive duration.
+// The liveness probe responds with 400 if its "stuck" parameter is not a positive duration.
 func TestLivezRefusesInvalidStuckLimit(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		for _, limit := range []string{"", "60", "0s", "-1m"} {
@@ -148,8 +149,8 @@ func TestLivezRefusesInvalidStuckLimit(t *testing.T) {
 	})
 }
 
-// When a member is set to hide key names, its metrics identify an election by a hash of the path. A
-// remote client's metrics use the same hash, so that the two can be matched.
+// A member that hides key names and a remote client label an election's metrics with the same hash
+// of its path, so their series can be matched.
 func TestElectionMetricsSharePathHash(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		node, client := s.cell.Node(0), s.cell.Dial()

@@ -14,11 +14,11 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// ToLeader logs one warning if the leader publishes an address that other replicas cannot use, such
-// as a loopback address in a cell of three or an address without a port.
+// The ToLeader HTTP middleware logs one warning if the leader publishes an address that other
+// replicas cannot use, such as a loopback address.
 func TestToLeaderWarnsOfUnusableAddress(t *testing.T) {
 	for nodes, warnings := range map[int]map[string]string{
-		1: {"127.0.0.1:8080": "", "localhost:8080": ""}, // a developer's machine
+		1: {"127.0.0.1:8080": "", "localhost:8080": ""}, // loopback is fine on a developer's single node
 		3: {
 			"n0:8080": "", "https://n0": "", "[fd00::1]:8080": "", "http://[fd00::1]/": "",
 			"127.0.0.1:8080": "loopback", "http://localhost": "loopback", "[::1]:8080": "loopback",
@@ -32,7 +32,7 @@ func TestToLeaderWarnsOfUnusableAddress(t *testing.T) {
 				h := chubbyhttp.ToLeader(node.Client, path, http.NotFoundHandler())
 				h.Logger = slog.New(slog.NewTextHandler(&log, nil))
 				ctx, cancel := context.WithTimeout(s.Context(), 200*time.Millisecond)
-				_ = node.RunLeader(ctx, path, []byte(value), h.Lead) // it returns the error of ctx
+				_ = node.RunLeader(ctx, path, []byte(value), h.Lead) // RunLeader returns the error of ctx
 				cancel()
 				s.must(h.Close())
 				if got := log.with("WARN"); len(got) != min(len(want), 1) || len(log.with(want)) != len(got) {

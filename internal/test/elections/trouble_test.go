@@ -16,7 +16,7 @@ import (
 // labels are the labels of the election's metrics. The hash must be the same in every release.
 const labels = `{cell="test",path="/orders/leader",path_hash="56361fd163b5"} `
 
-// fetch returns what h answers to a GET.
+// fetch returns the body of h's response to a GET request.
 func fetch(h http.Handler, target, accept string) string {
 	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, target, nil)
 	r.Header.Set("Accept", accept)
@@ -24,7 +24,8 @@ func fetch(h http.Handler, target, accept string) string {
 	return w.Body.String()
 }
 
-// wantText checks that text has each of parts, or lacks it if the part begins with "!".
+// wantText checks that text contains each of parts. A part that begins with "!" must be absent
+// instead.
 func (s *stage) wantText(text string, parts ...string) {
 	s.Helper()
 	for _, part := range parts {
@@ -51,8 +52,8 @@ func TestStatusPageListsCandidates(t *testing.T) {
 	})
 }
 
-// The status page and metrics report an election whose leader changes often, and hide its path with
-// HideNames or ACLs.
+// The status page and metrics report an election whose leader changes often, and omit its path when
+// key names are hidden.
 func TestStatusPageReportsFlappingElection(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		node := s.cell.Node(0)
@@ -110,15 +111,16 @@ func TestRemoteCandidatesExportElectionMetrics(t *testing.T) {
 		s.wantText(fetch(chubbyhttp.Metrics(b), "/", ""), leading+"0", wins+"0")
 		stop()
 		time.Sleep(time.Second)
-		s.wantText(fetch(chubbyhttp.Metrics(a), "/", ""), "!"+leading, wins+"1") // it is no candidate any more
+		s.wantText(fetch(chubbyhttp.Metrics(a), "/", ""), "!"+leading, wins+"1") // a is no longer a candidate
 		s.wantText(fetch(chubbyhttp.Metrics(b), "/", ""), leading+"1", wins+"1")
 
-		// Past the bound a standby reports nothing, because the leader's report may be left out.
+		// With more than 100 elections, a standby does not report that it is not leading. The leader's
+		// series may have been left out, and the election would then appear to have no leader.
 		s.start(a, "a", healthy, nil)
 		for i := range 150 {
 			s.must(errOf(a.Campaign(context.Background(), fmt.Sprint("/shards/", i), nil)))
 		}
-		time.Sleep(time.Minute) // elections after the first 100 are reported only when they last
+		time.Sleep(time.Minute) // elections beyond the first 100 are reported only after a minute
 		if n := len(a.Metrics()); n != 200 {
 			s.Errorf("%d metrics, want 100 of each name", n)
 		}

@@ -22,16 +22,16 @@ var promtool = flag.String("promtool", "", "check the alerts with the promtool a
 const (
 	// longestAlert is the longest time that a rule waits before it fires.
 	longestAlert = 15 * time.Minute
-	// history is how long the service is taken to have been healthy before the first scrape. Some
+	// history is how long the service is assumed to have been healthy before the first scrape. Some
 	// rules compare the present with the time an hour ago.
 	history = 65 * time.Minute
 )
 
 // recording holds what Prometheus would have stored.
 type recording struct {
-	first   time.Time // of the first scrape
+	first   time.Time // when the first scrape happened
 	scrapes int
-	series  map[string]map[int]float64 // by name with labels, and by the number of the scrape
+	series  map[string]map[int]float64 // keyed by metric name with labels, then by scrape number
 }
 
 // record adds one scrape of the metrics of each instance.
@@ -96,8 +96,8 @@ func (r *recording) values(series string) string {
 	return strings.Join(values, " ")
 }
 
-// checkAlerts has promtool check that exactly the wanted alerts have fired at some time, apart from
-// the ignored one.
+// checkAlerts uses promtool to check that the wanted alerts, and no other alerts, have fired at
+// some time. The alert named ignored may fire or not.
 func (r *recording) checkAlerts(t *testing.T, want []string, ignored string) {
 	rules, err := filepath.Abs("../../../docs/alerts.yml")
 	if err != nil {

@@ -16,11 +16,12 @@ import (
 
 // outcome is what an operator sees 90 s after a failure.
 type outcome struct {
-	state   health.State
-	says    string           // a part of the output of chubby status
-	metrics map[string]bound // for the largest value that a replica reports, without the prefix chubby_
-	alerts  string           // all alerts that fire if the failure lasts, without the prefix Chubby
-	mayAlso string           // an alert that fires in some runs, depending on timing
+	state health.State
+	says  string // a substring of the output of chubby status
+	// Conditions on the largest value that any replica reports, by metric name without "chubby_".
+	metrics map[string]bound
+	alerts  string // all alerts that fire if the failure lasts, without "Chubby"
+	mayAlso string // an alert that fires in some runs, depending on timing
 }
 
 var (
@@ -62,12 +63,12 @@ type failure struct {
 	diskless outcome // the zero value means the same as disks
 
 	onlyDisks bool
-	harmless  bool // the service needs nobody's help afterwards
+	harmless  bool // the service recovers without an operator
 }
 
-// failures has the cases of the manual's page about failures. Two are not here. chubby cannot see a
-// leader that deadlocks while its context is alive, and package celltest has the disk that was
-// restored from a snapshot.
+// failures lists the cases of docs/failures.md, except for two. chubby cannot detect a leader that
+// deadlocks while its context is live, and package celltest covers a disk that was restored from a
+// snapshot.
 var failures = []failure{
 	{name: "rolling update", harmless: true, disks: recovered, cause: (*service).update},
 	{name: "leader crashes and restarts", harmless: true, disks: recovered, cause: func(s *service) {

@@ -20,17 +20,18 @@ const (
 	scrapeInterval = 30 * time.Second
 )
 
-// service is three replicas that elect a leader, with a supervisor and a Prometheus.
+// service simulates three replicas that elect a leader, a supervisor that restarts them, and a
+// Prometheus that scrapes them.
 type service struct {
 	*testing.T
 	disks    bool
 	cell     *chubbytest.Cell
-	replicas map[int]*replica     // those that are running
+	replicas map[int]*replica     // the running replicas
 	dial     []chubby.DialOptions // how the chubby command reaches each cell
 	running  sync.WaitGroup
 
 	hangs atomic.Bool   // a leader's function does not return when its context is cancelled
-	fails chan struct{} // closed when every leader is to fail after a moment
+	fails chan struct{} // closing it makes every leader step down after 2 s
 
 	recording
 }
@@ -53,7 +54,7 @@ func startService(t *testing.T, disks bool) *service {
 	for i := range 3 {
 		s.run(i, s.cell.Node(i))
 	}
-	time.Sleep(10 * time.Second) // a new candidate is on probation for 5 s
+	time.Sleep(10 * time.Second) // a candidate counts as new, and comes last, for its first 5 s
 	s.scrape()
 	if report := s.status(); !report.OK() {
 		t.Fatalf("before the failure, status says\n%s", report.Text())
@@ -62,7 +63,7 @@ func startService(t *testing.T, disks bool) *service {
 }
 
 func (s *service) openCell(nodes int, change func(*chubby.Options)) *chubbytest.Cell {
-	// Heartbeats are most of the cost of virtual time.
+	// Heartbeats use most of the CPU in virtual time.
 	cell := chubbytest.NewCell(s.T, nodes, change, func(o *chubby.Options) { o.HeartbeatTimeout = time.Second })
 	cell.Leader()
 	client := cell.DialWith(func(o *chubby.DialOptions) { s.dial = append(s.dial, *o) })
@@ -79,7 +80,8 @@ func (s *service) run(i int, node *chubby.Node) {
 	s.replicas[i] = r
 	s.running.Go(func() {
 		defer close(r.done)
-		_ = node.RunLeader(ctx, election, nil, s.lead, chubby.Priority(0)) // it returns when the replica stops
+		// Ignore the error, because RunLeader returns only when the replica stops.
+		_ = node.RunLeader(ctx, election, nil, s.lead, chubby.Priority(0))
 	})
 }
 
@@ -98,7 +100,8 @@ func (s *service) lead(ctx context.Context, _ *chubby.Leadership) error {
 
 func (s *service) failAll() { close(s.fails) }
 
-// stop ends replica i with a method of the cell, such as Kill.
+// stop stops replica i with a method of the cell, such as Kill, and waits for its candidate to
+// exit.
 func (s *service) stop(i int, how func(int)) {
 	how(i)
 	s.replicas[i].cancel()
@@ -151,14 +154,16 @@ func (s *service) leader() int {
 
 func (s *service) raftFollower() int { return (s.cell.Index(s.cell.Leader()) + 1) % 3 }
 
-// pass lets time go by. In each interval the application writes a key, the supervisor restarts the
-// replicas whose nodes have stopped, and Prometheus scrapes the replicas that are running.
+// pass simulates the service for d. In each scrape interval the application writes a key, the
+// supervisor restarts the replicas whose nodes have stopped, and Prometheus scrapes the running
+// replicas.
 func (s *service) pass(d time.Duration) {
 	for range d / scrapeInterval {
 		interval, cancel := context.WithTimeout(s.Context(), scrapeInterval)
 		for i := range 3 {
 			if r := s.replicas[i]; r != nil {
-				_, _ = r.node.Set(interval, "/orders/last", []byte(time.Now().String())) // most failures refuse some writes
+				// Ignore the error, because most of the simulated failures make some writes fail.
+				_, _ = r.node.Set(interval, "/orders/last", []byte(time.Now().String()))
 				break
 			}
 		}
@@ -210,8 +215,8 @@ func (s *service) status() health.Report {
 	return health.Judge(answers, view)
 }
 
-// addrs returns the addresses that the operator asks. Without disks they come from a DNS name, which
-// has only the running replicas.
+// addrs returns the addresses that chubby status queries. Without disks they come from a DNS name,
+// which lists only the running replicas.
 func (s *service) addrs() (addrs []string) {
 	for i := range 3 {
 		if s.disks || s.replicas[i] != nil || len(s.replicas) == 0 {

@@ -11,7 +11,8 @@ import (
 
 var long = flag.Bool("long", false, "compile the edited standard library, and run tests with it")
 
-// findSupportedToolchain skips the test if the installed Go cannot replay.
+// findSupportedToolchain returns the installed Go toolchain, and skips the test if replay does not
+// support that toolchain.
 func findSupportedToolchain(t *testing.T) toolchain {
 	t.Helper()
 	tools, err := findToolchain()
@@ -24,7 +25,8 @@ func findSupportedToolchain(t *testing.T) toolchain {
 	return tools
 }
 
-// runChecks runs the command on the package testdata/check, and returns what it printed.
+// runChecks runs the replay command on the package testdata/check, and returns its output. own
+// holds the flags for replay, and testFlags holds the flags for go test.
 func runChecks(t *testing.T, own []string, testFlags ...string) (string, error) {
 	t.Helper()
 	findSupportedToolchain(t)
@@ -36,7 +38,8 @@ func runChecks(t *testing.T, own []string, testFlags ...string) (string, error) 
 	return string(out), err
 }
 
-// Two processes that run the same tests with the same seeds produce identical traces.
+// Under the replay tool, two processes that run the same tests with the same seeds produce
+// identical execution traces.
 func TestSameSeedProducesSameTrace(t *testing.T) {
 	out, err := runChecks(t, []string{"-twice"}, "-count=4", "-run=TestCases")
 	if err != nil || strings.Contains(out, "may not repeat") {
@@ -59,8 +62,8 @@ func TestFailingSeedReproducesFailure(t *testing.T) {
 	}
 }
 
-// The replay tool patches the Go runtime to make tests deterministic. If it cannot patch the
-// installed Go toolchain, it returns an error that says why.
+// When the replay tool cannot patch the installed Go runtime to make tests deterministic, it
+// returns an error that says why.
 func TestUnsupportedGoIsNamed(t *testing.T) {
 	known, empty := knownVersions[0]+".3", t.TempDir()
 	for want, tools := range map[string]toolchain{

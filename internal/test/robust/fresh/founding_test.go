@@ -10,8 +10,8 @@ import (
 // has the smallest ID. Disks are numbered. The replacement of a lost disk has the next number, and
 // therefore another server ID.
 
-// list is a bootstrap list: three bits for the disk of each pod, and above them the list's number.
-// A cell is identified by its bootstrap list.
+// list is a bootstrap list, which names the initial voters of a cell and identifies that cell. It
+// has three bits for the disk number of each pod, and above them the list's own number.
 type list uint16
 
 const elsewhere list = 1<<15 | 0o777 // an unrelated cell with the same name
@@ -38,14 +38,15 @@ func (l list) String() string {
 type role uint8
 
 const (
-	saves   role = iota // has saved a list, or none, and does not run Raft
-	bound               // will start Raft with its list and with no other
+	saves   role = iota // may have saved a list, and does not run Raft
+	bound               // has committed to starting Raft with its list and no other
 	runs                // runs Raft, as a bootstrap member or a voter
 	learner             // was admitted, and has no vote yet
 	removed             // was removed permanently
 )
 
-// disk is a node's stored state, which it also reports to its peers. Number 0 means no response.
+// disk is a node's stored state, which the node also reports to its peers. A number of 0 means that
+// the node did not respond.
 type disk struct {
 	number uint8
 	role   role
@@ -61,7 +62,7 @@ type town struct {
 	disk  [3]disk
 	up    [3]bool
 	heard [3][3]disk // heard[i][j] is the response of j to i since i last acted
-	away  [3]disk    // the disk that a pod had before, if it can come back
+	away  [3]disk    // each pod's previous disk, if that disk can come back
 	cells [2]cell    // the cells that have had a leader
 	lost  uint8      // how many disks were lost
 	back  uint8      // how many disks came back
@@ -75,7 +76,7 @@ type founding struct {
 	lost, back, stray uint8
 	timely            bool // no node changes its disk between its response and the end of that round
 	steady            bool // nodes stop only to change disks
-	recovered         bool // a was recovered, and runs alone in a new epoch of its cell
+	recovered         bool // pod a was recovered, and runs alone in a new epoch of its cell
 	judge             func(view) step
 }
 
@@ -141,8 +142,8 @@ func (m founding) fate(s town, i int, emit emit[town]) {
 	}
 }
 
-// bears reports whether every cell tolerates the loss of disk i. That covers cells that have had a
-// leader, and cells that may elect one because a quorum of their list is bound to them.
+// bears reports whether every cell tolerates the loss of disk i. It checks cells that have had a
+// leader, and cells that may elect a leader because a quorum has committed to their bootstrap list.
 func (s *town) bears(i int) bool {
 	fine := func(c cell) bool {
 		all, left, part := 0, 0, 0

@@ -1,4 +1,4 @@
-// Package check has a bubble for each thing that differs from run to run without replay.
+// Package check has a synctest bubble for each source of nondeterminism that replay must control.
 package check
 
 import (
@@ -22,10 +22,11 @@ import (
 
 var (
 	garbage atomic.Pointer[[]byte]
-	pid     = os.Getpid() // the real one, which a bubble does not see
+	pid     = os.Getpid() // the real process ID, which replay hides inside a bubble
 )
 
-// disturb takes another time and leaves another heap in each process.
+// disturb allocates and computes an amount that depends on the process ID, so that timing and heap
+// layout differ between processes.
 func disturb() {
 	for range pid%7 + 1 {
 		b := make([]byte, 1<<20+pid%4096)
@@ -103,12 +104,13 @@ var cases = map[string]func(t *testing.T, note func(...any)){
 		next, stop := iter.Pull(slices.Values([]int{1, 2}))
 		note(next())
 		stop()
-		runtime.LockOSThread() // and it ends with the goroutine
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		runtime.Gosched()
 	},
 }
 
-// TestCases runs each case in eight goroutines, and logs a hash of all that they noted.
+// Eight goroutines use each source of nondeterminism, and the test logs a hash of what they
+// observed for the replay tool to compare between runs.
 func TestCases(t *testing.T) {
 	for name, f := range cases {
 		t.Run(name, func(t *testing.T) {
@@ -136,11 +138,14 @@ func TestCases(t *testing.T) {
 	}
 }
 
-// TestLostUpdate fails with some seeds. On one processor it does not fail without replay.
+// Four goroutines race to increment a counter, so that this test fails with some of the replay
+// tool's seeds.
 func TestLostUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		var all sync.WaitGroup
+		// On one processor, an update is lost only if replay switches goroutines between the read and
+		// the write.
 		sum := 0
 		for range 4 {
 			all.Go(func() {
