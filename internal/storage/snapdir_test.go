@@ -353,8 +353,7 @@ func cutSnapshots(t *testing.T, disk *iotrace.Disk, dir string, complete []uint6
 	}
 }
 
-// Opening a data directory leaves this release's snapshot file untouched, but rewrites the header
-// of a file from an older release, which may not have reached the disk.
+// Opening a data directory does not modify a snapshot file that the current release wrote.
 func TestSnapshotFileIsWrittenOnce(t *testing.T) {
 	p := places(t)["dir"]
 	s := p.founded(t)
@@ -375,6 +374,8 @@ func TestSnapshotFileIsWrittenOnce(t *testing.T) {
 	if writes() {
 		t.Error("a file of this release was written to")
 	}
+	// Earlier releases update the file in place, so a failed fsync may have left its header (bolt's
+	// meta pages) only in the page cache. Open must write that header again.
 	addInOneFile(t, p, 20, blob(20, 5000), true)
 	if !writes() {
 		t.Error("the meta pages of an earlier release were not written again")

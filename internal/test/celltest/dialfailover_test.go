@@ -16,8 +16,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A remote client moves its reads and watches to another member when its member falls behind
-// because of a stalled disk, even though that member still reaches the Raft leader.
+// When a follower stays connected to the Raft leader but falls behind because its disk stalls, a
+// remote client moves its reads and watches from that follower to another member.
 func TestClientLeavesMemberThatIsBehind(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -332,8 +332,8 @@ func TestLockAndWatchSurviveOverloadedMember(t *testing.T) {
 	})
 }
 
-// A remote client's next write is stored even if an overloaded member refused the client while its
-// previous write was failing over.
+// After an overloaded member refuses a remote client's attempt to reconnect, the cell must execute
+// the client's next write instead of mistaking it for a retry of an earlier write.
 func TestRefusedReconnectLosesNoWrite(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {

@@ -277,8 +277,8 @@ func TestHandleCallsCheckOptionsAndInstance(t *testing.T) {
 	})
 }
 
-// Another client can open a handle from its text form, but ParseHandle refuses text that was
-// altered, for example to name another key or other permissions.
+// When one client opens a key and passes the open reference (a Handle) to a second client as text,
+// ParseHandle accepts that text only if nobody has altered it.
 func TestParseHandleAcceptsOnlyGenuineText(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {

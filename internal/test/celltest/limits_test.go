@@ -12,8 +12,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// A remote client can still unlock, or cancel a waiting Lock, after the node that serves it
-// restarts with a Limits.PathBytes too small for the lock's path.
+// When a node restarts with a lower limit on path length, its remote clients can still release, or
+// stop waiting for, locks whose paths are now too long.
 func TestUnlockAndCancelWorkAfterPathLimitShrinks(t *testing.T) {
 	t.Parallel()
 	path := strings.Repeat("/"+strings.Repeat("x", 99), 3)

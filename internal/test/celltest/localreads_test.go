@@ -140,8 +140,8 @@ func TestPartitionedMembersServeNoStaleCachedReads(t *testing.T) {
 	}
 }
 
-// A partitioned nonvoter stops serving a key from its cache before the cell's only voter, which has
-// just restarted, acknowledges a new value.
+// When a cell's only voter restarts and immediately overwrites a key, a partitioned nonvoter never
+// returns the old value from its cache after that write has succeeded.
 func TestNonvoterCacheIsNotStaleAfterVoterRestart(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {

@@ -157,14 +157,15 @@ func leaderFirst(list []replicaProcess) []replicaProcess {
 	return list
 }
 
-// A cell of three keeps its quorum when three more replicas join and crash 5 s later, because the
-// cell gives a vote to only one of the newcomers in that time.
+// A cell of three keeps its quorum when three more replicas join and all crash 5 s later.
 func TestCrashingNewReplicasCannotBreakQuorum(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, old := runReplicas(t, 3)
 		bad := s.start(3)
 		time.Sleep(5 * time.Second)
+		// Only one new replica may have a vote so far. The three old replicas are a quorum of four
+		// voters, but would not be a quorum of six.
 		if got := countReady(bad); got != 1 {
 			t.Errorf("%d new replicas are ready, want the one that the cell can do without", got)
 		}
