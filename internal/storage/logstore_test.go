@@ -11,7 +11,7 @@ import (
 
 // A new node that has installed a snapshot keeps a log without gaps when delayed entries from
 // before that snapshot arrive.
-func TestFirstEntriesAfterSnapshot(t *testing.T) {
+func TestDelayedEntriesAfterSnapshotLeaveNoLogGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := places(t)["memory"]
 		s := p.open(t)

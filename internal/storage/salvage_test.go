@@ -16,7 +16,7 @@ import (
 
 // Recovering a damaged data directory keeps the newest readable snapshot, and the log up to the
 // first damaged entry.
-func TestRecoverTakesWhatCanBeRead(t *testing.T) {
+func TestRecoverKeepsReadableSnapshotAndLogEntries(t *testing.T) {
 	flip := func(b []byte) []byte { b[len(b)-1] ^= 1; return b }
 	gone := func([]byte) []byte { return nil }
 	for name, c := range map[string]struct {

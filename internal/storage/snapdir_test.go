@@ -61,7 +61,7 @@ func closeStore(t *testing.T, s *Store) {
 
 // After an upgrade or a downgrade, a node finds the newest snapshot that the other release wrote,
 // although the two releases lay out their snapshot files differently.
-func TestSnapshotsOfEarlierReleases(t *testing.T) {
+func TestNewestSnapshotIsFoundAfterUpgradeOrDowngrade(t *testing.T) {
 	p := places(t)["dir"]
 	closeStore(t, p.founded(t))
 	want := map[string][]byte{}
@@ -232,7 +232,7 @@ func trySnapshot(s *Store, index uint64) error {
 }
 
 // A power cut never loses a node's last two completed snapshots, even after a failed fsync.
-func TestSnapshotPowerCut(t *testing.T) {
+func TestCompletedSnapshotsSurvivePowerCuts(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("opens a great many directories")
@@ -262,7 +262,7 @@ func TestSnapshotPowerCut(t *testing.T) {
 		}
 		files, syncs := 0, 0
 		got, err := iotrace.Run(t.Context(), iotrace.Config{
-			Args: []string{os.Args[0], "-test.run=^TestSnapshotPowerCut$"}, Dir: dir, Env: append(os.Environ(), name+"="+dir),
+			Args: []string{os.Args[0], "-test.run=^TestCompletedSnapshotsSurvivePowerCuts$"}, Dir: dir, Env: append(os.Environ(), name+"="+dir),
 			Fault: func(_ int, c *iotrace.Call) syscall.Errno {
 				if made, _ := filepath.Match(snapFileName+".????????????"+tempSuffix, filepath.Base(c.Path)); made && c.Op == iotrace.Create {
 					files++

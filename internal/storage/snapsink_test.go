@@ -10,7 +10,7 @@ import (
 )
 
 // A snapshot's checksum does not depend on how its data is split into writes.
-func TestSnapshotSumOfPieces(t *testing.T) {
+func TestSnapshotSumDoesNotDependOnWriteSizes(t *testing.T) {
 	p := places(t)["memory"]
 	s := p.founded(t)
 	data := blob(1, 3*testChunk/32*32)

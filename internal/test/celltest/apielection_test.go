@@ -173,7 +173,7 @@ func TestRunLeaderIsCanceledOnlyByItsCaller(t *testing.T) {
 
 // Leader and ObserveLeader report the elected leader's fencing token, on members and on remote
 // clients.
-func TestLeaderInfoHasTheSequencer(t *testing.T) {
+func TestLeaderInfoIncludesFencingToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		cell := chubbytest.NewCell(t, 3)

@@ -13,7 +13,7 @@ import (
 
 // A remote client takes a 50 MB backup with at most 16 MiB of extra heap, client and server
 // together.
-func TestBackupInBoundedMemory(t *testing.T) {
+func TestLargeBackupUsesBoundedMemory(t *testing.T) {
 	slow.SkipUnlessEnabled(t)
 	if testing.Short() {
 		t.Skip("50 MB")

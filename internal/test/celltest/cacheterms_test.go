@@ -11,7 +11,7 @@ import (
 
 // A write succeeds after the crash of a client that cached the key, even if the Raft leader keeps
 // changing while the write waits for that cache to expire.
-func TestDeadCacheDoesNotBlockWritesInShortTerms(t *testing.T) {
+func TestCrashedCacheDoesNotBlockWriteAcrossElections(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		writer, dead := cell.Dial(), caching(cell)

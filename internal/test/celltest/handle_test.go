@@ -176,7 +176,7 @@ func TestHandlesFollowChubbyGoFileSystemRules(t *testing.T) {
 
 // A client can read and write a key through an open handle, but only as the handle's options allow,
 // and only until the key is deleted.
-func TestHandleCallsCheckOptionsAndInstance(t *testing.T) {
+func TestHandleObeysOptionsAndFailsAfterKeyIsDeleted(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
 		ctx := within(t, time.Minute)
@@ -405,7 +405,7 @@ func TestHandlePoisonCancelsCallsAndReleasesLock(t *testing.T) {
 
 // A handle that is tied to a fencing token (SetSequencer) fails with ErrStaleSequencer once the
 // token's lock is released.
-func TestHandleCallsFailWithStaleSequencer(t *testing.T) {
+func TestHandleCallsFailWithStaleFencingToken(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
 		ctx := within(t, time.Minute)
@@ -461,7 +461,7 @@ func TestHandleCallsFailWithStaleSequencer(t *testing.T) {
 
 // A waiting Acquire fails with ErrStaleSequencer if the fencing token given to SetSequencer becomes
 // stale during the wait.
-func TestWaitingAcquireFailsWithStaleSequencer(t *testing.T) {
+func TestWaitingAcquireFailsWithStaleFencingToken(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
 		master := mustLock(t, other, dir+"/master")

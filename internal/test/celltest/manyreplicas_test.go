@@ -17,7 +17,7 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-var startReplicas = flag.Int("start-replicas", 10, "the number of replicas in TestManyReplicasStartTogether")
+var startReplicas = flag.Int("start-replicas", 10, "the number of replicas in TestManyReplicasStartedTogetherJoinOneCell")
 
 // dialCounter counts the connections that a node tries to open.
 type dialCounter struct {
@@ -31,7 +31,7 @@ func (n dialCounter) Dial(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 // When many replicas start within one second, they all join the same cell and become ready.
-func TestManyReplicasStartTogether(t *testing.T) {
+func TestManyReplicasStartedTogetherJoinOneCell(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New()
@@ -73,7 +73,7 @@ func TestManyReplicasStartTogether(t *testing.T) {
 
 // When the member list is full, a new replica gets a one-line error that names the limit, and joins
 // once another member has left.
-func TestFullCellRefusesReplicaInOneLine(t *testing.T) {
+func TestFullCellRefusesReplicaWithOneLineError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New()

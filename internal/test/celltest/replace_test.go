@@ -17,7 +17,7 @@ import (
 
 // A cell keeps its quorum while an operator replaces all three machines one by one, waiting each
 // time until the new node is ready and the cell reports HEALTHY.
-func TestReplacingMachinesOneByOne(t *testing.T) {
+func TestReplacingMachinesOneByOneKeepsQuorum(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3, calm, func(o *chubby.Options) { o.AutoReplace = 12 * time.Second })

@@ -178,7 +178,7 @@ func TestCrashingNewReplicasCannotBreakQuorum(t *testing.T) {
 
 // A new replica reports ready after it has run for 10 s to prove that it is stable, even if the
 // Raft leader changes meanwhile.
-func TestNewReplicaIsReadyAfterTrialPeriod(t *testing.T) {
+func TestNewReplicaIsReadyAfterRunningTenSeconds(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	for _, replicas := range []int{1, 7} {
@@ -202,7 +202,7 @@ func TestNewReplicaIsReadyAfterTrialPeriod(t *testing.T) {
 
 // A new replica normally waits 10 s for its vote, but gets the vote sooner if a WaitReady call
 // would otherwise miss its deadline.
-func TestWaitReadyShortensTheTrial(t *testing.T) {
+func TestWaitReadyDeadlineGetsNewReplicaItsVoteSooner(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := runReplicas(t, 1)
