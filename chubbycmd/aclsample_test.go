@@ -7,9 +7,10 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// After chubby acl changes a large directory's permissions without -r, it checks only the first 100
-// keys inside for permissions of their own, and says so.
+// When chubby acl changes a large directory's permissions, it reports how many keys inside are
+// unaffected by the change, but examines only the first 100 keys to stay fast.
 func TestACLWithoutRecursionSamplesLargeTree(t *testing.T) {
+	// Without -r, a key that has its own access control lists is unaffected.
 	client, err := chubby.Dial(t.Context(), chubby.DialOptions{Addrs: []string{useCell(t)}})
 	if err != nil {
 		t.Fatal(err)

@@ -5,9 +5,10 @@ import (
 	"testing"
 )
 
-// Changing a directory's permissions without -r affects only those keys inside it that were created
-// before access control was turned on.
+// When chubby acl changes a directory's permissions, keys in it that predate access control get the
+// new permissions too, because those keys have no permissions of their own.
 func TestACLOfDirectoryAppliesToOlderKeys(t *testing.T) {
+	// A key created after access control was turned on has its own lists, and changes only with -r.
 	useCell(t)
 	runScript(t, []scriptLine{
 		{"set /old/first 1", 0, ""},

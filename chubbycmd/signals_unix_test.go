@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// A program that runs under chubby lock, elect or watch gets SIGTERM exactly once, whether the
-// sender behaves like timeout(1) or like systemd.
+// A program started by chubby lock, elect or watch receives SIGTERM exactly once, even if someone
+// sends SIGTERM to chubby twice, or to both chubby and the program.
 func TestProgramGetsStopSignalOnce(t *testing.T) {
 	addr := cell(t)
 	if code, _, errs := typed(t, "", "set", "/watch", "x", "--addrs", addr, "--timeout", "1m"); code != exitDone {
@@ -23,6 +23,7 @@ func TestProgramGetsStopSignalOnce(t *testing.T) {
 	// Many programs treat a second signal as "exit immediately". This program keeps running for a
 	// moment after the first SIGTERM, so that it would report a second one.
 	const program = `exec 2>/dev/null; trap 'told=yes; echo told >&3' TERM; echo $PPID $$ >&3; until [ "$told" ]; do sleep 0.05; done; sleep 0.5; echo done >&3`
+	// timeout(1) signals chubby twice, while systemd signals every process of the service.
 	for how, end := range map[string]func(chubby, guard, program int){
 		"timeout": func(chubby, _, _ int) { killAll(chubby, chubby) },
 		"systemd": func(chubby, guard, program int) { killAll(program, guard, chubby) },

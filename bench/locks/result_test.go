@@ -70,7 +70,8 @@ func TestParseSamplesSkipsUnfinishedLine(t *testing.T) {
 	}
 }
 
-// readResults returns an error for empty or truncated input, and for an unknown system or fault.
+// The lock benchmark refuses to load saved measurements that are empty or truncated, or that name a
+// lock service or failure scenario that it does not know.
 func TestReadResultsRejectsInvalidInput(t *testing.T) {
 	for input, want := range map[string]string{
 		``:                                  "no results",

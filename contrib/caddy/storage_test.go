@@ -102,7 +102,8 @@ func (p page) Close() error {
 	return nil
 }
 
-// The chubby node writes to the log of the latest configuration that Caddy has accepted.
+// When the Caddy web server reloads a configuration that names a new log destination, the chubby
+// node embedded in Caddy sends its log messages there too.
 func TestReloadRedirectsNodeLog(t *testing.T) {
 	t.Setenv("XDG_DATA_HOME", t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
@@ -143,6 +144,7 @@ func TestReloadRedirectsNodeLog(t *testing.T) {
 		logs("under the " + name)
 		told(name, "under the "+name)
 	}
+	// A configuration that Caddy rejects must not change the log destination.
 	if err := load("refused", `, "apps": {"nonsense": {}}`); err == nil {
 		t.Error("nonsense was loaded")
 	}

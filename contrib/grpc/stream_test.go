@@ -220,8 +220,8 @@ func TestLeaderOfOtherElectionRefusesCall(t *testing.T) {
 	})
 }
 
-// A gRPC call fails with advice to publish a real address if the leader is a remote client that
-// published a wildcard such as [::]:80.
+// If a gRPC server outside the cell wins an election and advertises [::]:80 as its address, its
+// callers get an error that advises advertising a real address.
 func TestWildcardAddressErrorNamesTheFix(t *testing.T) {
 	inChat(t, func(t *testing.T, c *chat) {
 		if _, err := c.cell.Dial().Campaign(t.Context(), orders, []byte("[::]:80")); err != nil {

@@ -186,8 +186,8 @@ func TestDaemonOutlivesProgram(t *testing.T) {
 	}
 }
 
-// The lock holder can still start its program if the chubby binary was replaced or removed during
-// the wait for the lock.
+// The chubby lock command, which launches the user's program through a second chubby process, can
+// still do so after an upgrade has deleted the chubby executable.
 func TestStartWorksAfterBinaryIsRemoved(t *testing.T) {
 	l, err := Start(Options{Guard: []string{"/no/such/file", "guard"}, Program: []string{"sh", "-c", "exit 6"}, Env: os.Environ()}, time.Hour)
 	if err != nil {
