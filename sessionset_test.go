@@ -69,7 +69,7 @@ func (c slowRenewals) Renew(ctx context.Context, k *wire.KeepAlive) ([]byte, err
 
 // A client measures its renewed lease from when it sent the renewal request, not from when the
 // response arrived.
-func TestLeaseCountsFromSending(t *testing.T) {
+func TestLeaseIsMeasuredFromWhenRenewalWasSent(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		const delay = 2 * time.Second
 		set := newSessionSet(n, slowRenewals{n.cell, delay}, endListener(nil))
@@ -89,7 +89,7 @@ func TestLeaseCountsFromSending(t *testing.T) {
 
 // If a lock is granted after the caller's lease has run out locally, Lock waits for the lease to be
 // renewed before it returns.
-func TestGrantWaitsForSession(t *testing.T) {
+func TestLockGrantedAfterLeaseRanOutWaitsForRenewal(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		set := newSessionSet(n, n.cell, endListener(nil))
 		s, request := mustDefaultSession(t, set), session.LockRequest{Path: "/l", Mode: Exclusive}
@@ -111,7 +111,7 @@ func TestGrantWaitsForSession(t *testing.T) {
 
 // A Client discards a session that was opened before the cell was replaced, because the new cell
 // may give the same session ID to another client.
-func TestSessionOfLastEpochIsNotKept(t *testing.T) {
+func TestClientDiscardsSessionOfReplacedCell(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		s, err := n.NewSession(t.Context(), SessionOptions{})
 		if err != nil {
@@ -130,7 +130,7 @@ func TestSessionOfLastEpochIsNotKept(t *testing.T) {
 
 // When a session expires, the Client clears that session's cache before it asks the cell to close
 // the session, so that it cannot serve stale data afterwards.
-func TestLostSessionEndsHereFirst(t *testing.T) {
+func TestExpiredSessionClearsCacheBeforeClosingInCell(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, clock *hook.JumpClock) {
 		cacheDropped, closed := make(endListener), make(chan SessionID, 1)
 		set := newSessionSet(n, partingCell{n.cell, func(id SessionID) { closed <- id }}, cacheDropped)

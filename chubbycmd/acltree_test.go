@@ -64,7 +64,7 @@ func TestACLOfDirectoryAppliesToOlderKeys(t *testing.T) {
 
 // Denying read access to a directory also protects the files that were created in it before access
 // control was turned on.
-func TestClosingADirectoryClosesOlderFiles(t *testing.T) {
+func TestDenyingDirectoryReadProtectsOlderFiles(t *testing.T) {
 	useCell(t)
 	runScript(t, []scriptLine{
 		{"set /secret/keys/db value", 0, ""},
@@ -78,7 +78,7 @@ func TestClosingADirectoryClosesOlderFiles(t *testing.T) {
 }
 
 // chubby acl edits an access control list correctly whether its lines end in LF, CRLF or CR.
-func TestEditListWithAnyLineEnd(t *testing.T) {
+func TestACLEditAcceptsAnyLineEnding(t *testing.T) {
 	for _, end := range []string{"\n", "\r\n", "\r"} {
 		got, err := applyListEdits([]byte("# ops"+end+"alice"+end+"bob"+end), []string{"carol"}, []string{"bob"})
 		if want := "# ops\nalice\ncarol\n"; string(got) != want || err != nil {

@@ -87,7 +87,7 @@ func TestFileCommandsGiveExpectedOutputAndCode(t *testing.T) {
 
 // chubby set can create an expiring key (--ttl) on condition that a given lock is still held
 // (--if-holds), and fails once that lock is released.
-func TestSetWithTTLWhileHeld(t *testing.T) {
+func TestSetWithTTLAndIfHoldsFailsAfterRelease(t *testing.T) {
 	bare(t)
 	addr := cell(t)
 	t.Setenv("CHUBBY_ADDRS", addr)
@@ -114,7 +114,7 @@ func TestSetWithTTLWhileHeld(t *testing.T) {
 
 // The command escapes control characters in its output, so that a user-chosen name cannot move the
 // cursor or break a line.
-func TestCleanEscapesControlCharacters(t *testing.T) {
+func TestOutputEscapesControlCharacters(t *testing.T) {
 	for in, want := range map[string]string{
 		"/a b/ö": "/a b/ö", "a\x1b[2Jb\nc": `a\x1b[2Jb\nc`, "\xff": `\xff`, "\u202e": `\u202e`,
 	} {

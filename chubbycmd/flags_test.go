@@ -52,7 +52,7 @@ func TestEmptyConditionChangesNothing(t *testing.T) {
 
 // If the user forgets "--" before the program, chubby suggests a corrected command line that
 // separates chubby's flags from the program's flags.
-func TestSuggestedLineKeepsFlags(t *testing.T) {
+func TestMissingDoubleDashErrorSuggestsCorrectCommand(t *testing.T) {
 	bare(t)
 	for line, want := range map[string]string{
 		"lock -n /cron/cleanup true":          "the program: chubby lock -n /cron/cleanup -- true",

@@ -11,7 +11,7 @@ import (
 )
 
 // The client commands parse and validate CHUBBY_ environment variables by the same rules as a node.
-func TestVariablesMeanTheSameToAll(t *testing.T) {
+func TestCommandsAndNodesParseEnvVariablesAlike(t *testing.T) {
 	home := bare(t)
 	secret := write(t, filepath.Join(home, "secret"), strings.Repeat("x", 32))
 	t.Setenv("CHUBBY_INSECURE", "Yes")
@@ -52,7 +52,7 @@ func serveOptionsOf(flags map[string]string, args ...string) (chubby.Options, er
 
 // An environment variable overrides a legacy (ChubbyGo) configuration file, even if the variable is
 // set to the default value.
-func TestVariablesOverrideServerFile(t *testing.T) {
+func TestEnvVariablesOverrideLegacyConfigFile(t *testing.T) {
 	file := write(t, filepath.Join(bare(t), "server_config.json"), `{"myport": ":8901", "raftstatefilename": "state.hdb",
 		"persistencestrategy": "no", "chubbygomapstrategy": "syncmap", "maxreries": 3}`)
 	o, err := serveOptionsOf(nil, file)

@@ -15,7 +15,7 @@ import (
 
 // A leader change in the middle of an HTTP response gives the client either the whole response or
 // an error, never a silently truncated response.
-func TestAnswerAtHandoverIsWholeOrFails(t *testing.T) {
+func TestLeaderChangeNeverSilentlyTruncatesResponse(t *testing.T) {
 	// events returns a handler that writes "a", and then "b" after d unless the request is
 	// cancelled first.
 	events := func(d time.Duration) http.HandlerFunc {
@@ -86,7 +86,7 @@ func TestAnswerAtHandoverIsWholeOrFails(t *testing.T) {
 
 // An HTTP client gets an error when its streamed response is aborted, even if the server's
 // middleware recovers all panics.
-func TestCutAnswerFailsBehindRecoveringMiddleware(t *testing.T) {
+func TestAbortedResponseFailsBehindRecoveryMiddleware(t *testing.T) {
 	node, err := chubby.Open(chubby.Options{})
 	if err != nil {
 		t.Fatal(err)

@@ -116,7 +116,7 @@ func (c freezingConn) Read(p []byte) (int, error) {
 
 // The server closes the connection after an interrupted request body, so that the rest of the body
 // is not read as the next request.
-func TestInterruptedBodyEndsTheConnection(t *testing.T) {
+func TestInterruptedRequestBodyClosesConnection(t *testing.T) {
 	node := openNode(t)
 	for _, answersFirst := range []bool{false, true} {
 		runs, began := newSignal()
@@ -142,7 +142,7 @@ func TestInterruptedBodyEndsTheConnection(t *testing.T) {
 
 // Stalled HTTP and WebSocket clients delay a leader change by at most the shutdown timeout (Drain)
 // plus one second.
-func TestStalledClientsInRollingRestarts(t *testing.T) {
+func TestStalledClientsDelayLeaderChangeOnlyBriefly(t *testing.T) {
 	var newest, open atomic.Uint64
 	// note checks that a former leader does no work after a newer leader has started.
 	note := func(r *http.Request) {

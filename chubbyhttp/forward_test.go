@@ -137,7 +137,7 @@ func TestHandlerDoesNotSeeFollowerCertificate(t *testing.T) {
 
 // A follower forwards a connection upgrade (as for WebSockets) to an HTTPS leader, although
 // replicas normally use HTTP/2, which has no upgrades.
-func TestUpgradeOverHTTPS(t *testing.T) {
+func TestFollowerForwardsConnectionUpgradeToHTTPSLeader(t *testing.T) {
 	node := openNode(t)
 	leader := site{tls: true, next: func(w http.ResponseWriter, _ *http.Request) {
 		serveSocket(w, func() {})
@@ -155,7 +155,7 @@ func TestUpgradeOverHTTPS(t *testing.T) {
 }
 
 // A follower with an ordinary http.Transport can forward to an HTTPS leader.
-func TestPlainTransportReachesHTTPS(t *testing.T) {
+func TestOrdinaryTransportForwardsToHTTPSLeader(t *testing.T) {
 	leader, follower := site{tls: true, next: echoBody}.startPair(t, openNode(t).Client)
 	plain := new(http.Transport)
 	plain.Clone() // Clone initializes TLSClientConfig, as the first request would
@@ -198,7 +198,7 @@ func TestForwardingThroughProxyTargetsLeader(t *testing.T) {
 
 // If a follower has to retry a POST because the leader is not serving yet, the body still arrives
 // intact, even when the follower uses a custom http.RoundTripper.
-func TestRoundTripperKeepsTheBody(t *testing.T) {
+func TestRetryWithCustomRoundTripperKeepsRequestBody(t *testing.T) {
 	inService(t, echoBody, func(t *testing.T, s *service) {
 		conns := s.handlers[0].Transport
 		defer conns.CloseIdleConnections()
@@ -248,7 +248,7 @@ func TestLeaderOfOtherElectionRefusesRequest(t *testing.T) {
 }
 
 // A follower that serves under a URL prefix can forward requests to a leader that uses no prefix.
-func TestForwardingToLeaderWithOtherPrefix(t *testing.T) {
+func TestFollowerWithURLPrefixForwardsToLeaderWithoutPrefix(t *testing.T) {
 	node := openNode(t)
 	// If the leader uses a different prefix, the request fails with 503.
 	for prefix, want := range map[string]string{"": "200 /7 x", "/shop": "503"} {

@@ -12,7 +12,7 @@ import (
 
 // An HTTP server on a test cell's simulated network is reachable from another node until a
 // partition separates the two nodes.
-func TestHTTPOnTheCellsNetwork(t *testing.T) {
+func TestSimulatedNetworkCarriesHTTPUntilPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
 		server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -11,7 +11,7 @@ import (
 
 // From the recorded lock states of two clients, the benchmark computes how long both believed that
 // they held the same lock.
-func TestEvaluateMeasuresOverlapDoubtAndStall(t *testing.T) {
+func TestEvaluateMeasuresHowLongTwoClientsHeldLock(t *testing.T) {
 	const s = time.Second
 	tests := []struct {
 		name        string

@@ -117,7 +117,7 @@ func TestScrapeShowsValuesAndLabels(t *testing.T) {
 
 // The collector reports a scrape error instead of panicking when it cannot convert a metric to
 // Prometheus's format.
-func TestUnknownKindIsAnError(t *testing.T) {
+func TestUnknownMetricKindCausesScrapeError(t *testing.T) {
 	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(chubbyprom.NewCollector(fixedSource{{Name: "m", Help: "M.", Kind: "summary"}}, ""))
 	if _, err := registry.Gather(); err == nil || !strings.Contains(err.Error(), "unknown kind") {

@@ -15,7 +15,7 @@ await() { # repeats a command until it succeeds
 	tail -n 20 "$dir"/*.log
 	return 1
 }
-check() { "$dir/witness.test" -test.v -test.run 'TestStore$' -store "$1" || { tail -n 20 "$dir"/*.log; return 1; }; }
+check() { "$dir/witness.test" -test.v -test.run 'TestRealStorePassesConformance$' -store "$1" || { tail -n 20 "$dir"/*.log; return 1; }; }
 go test -c -o "$dir/witness.test" ./contrib/witness
 export AWS_ACCESS_KEY_ID=chubby AWS_SECRET_ACCESS_KEY=chubby-test
 

@@ -18,7 +18,7 @@ import (
 
 // If a leader is killed in the middle of a long SQL statement, PostgreSQL cancels the statement, so
 // that the next leader can write without waiting for it.
-func TestKilledLeaderInLongStatement(t *testing.T) {
+func TestKilledLeadersLongStatementDoesNotBlockNextLeader(t *testing.T) {
 	socket := postgres(t)
 	if socket == "" {
 		t.Skip("PostgreSQL is not installed")

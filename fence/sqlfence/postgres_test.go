@@ -109,7 +109,7 @@ func forDoAndCheck(t *testing.T, test func(t *testing.T, server *fakePostgres, g
 
 // Of many goroutines that start fenced transactions through one Guard, only one waits for the
 // database's row lock, while the rest wait inside the process.
-func TestOneWorkerWaitsInTheDatabase(t *testing.T) {
+func TestOnlyOneGoroutinePerGuardWaitsForRowLock(t *testing.T) {
 	forDoAndCheck(t, func(t *testing.T, server *fakePostgres, g *Guard, fenced fencedCall) {
 		finish := make(chan struct{})
 		work := func(*sql.Tx) error { <-finish; return nil }
@@ -140,7 +140,7 @@ func TestOneWorkerWaitsInTheDatabase(t *testing.T) {
 
 // If PostgreSQL rejects the setting client_connection_check_interval, a Guard works without it and
 // tries it again only after a pause.
-func TestRefusedClientCheckIsLeftOut(t *testing.T) {
+func TestGuardWorksIfPostgresRejectsConnectionCheckSetting(t *testing.T) {
 	forDoAndCheck(t, func(t *testing.T, server *fakePostgres, _ *Guard, fenced fencedCall) {
 		server.refusesCheck = true
 		for want := int64(1); want <= 2; want++ {

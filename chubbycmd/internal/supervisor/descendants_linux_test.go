@@ -200,7 +200,7 @@ func TestStartWorksAfterBinaryIsRemoved(t *testing.T) {
 
 // The command line of chubby's watchdog process does not mention the program that it supervises, so
 // `pkill -f PROGRAM` does not kill the watchdog too.
-func TestGuardIsNotNamedLikeItsProgram(t *testing.T) {
+func TestWatchdogCommandLineOmitsProgramName(t *testing.T) {
 	t.Parallel()
 	_, lines := begin(t, second, `echo $PPID >&3; sleep 1000`)
 	line, err := lines.ReadString('\n')

@@ -40,7 +40,7 @@ func TestGroupListenerReportsSignals(t *testing.T) {
 
 // If a program's process group has just received a signal directly, the supervisor does not forward
 // a second copy.
-func TestRelaySkipsGroupThatHasTheSignal(t *testing.T) {
+func TestSignalIsNotForwardedToAlreadySignalledGroup(t *testing.T) {
 	const s, start = syscall.SIGHUP, time.Hour
 	for name, c := range map[string]struct {
 		reportAt time.Duration // when the group signal is reported, relative to the first request

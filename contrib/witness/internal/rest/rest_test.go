@@ -8,7 +8,7 @@ import (
 )
 
 // The witness's HTTP client uses HTTP/1.1 even if the server offers HTTP/2.
-func TestConcurrentRequestsShareNoConnection(t *testing.T) {
+func TestClientUsesHTTP1EvenIfServerOffersHTTP2(t *testing.T) {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) { io.WriteString(w, q.Proto) }))
 	s.EnableHTTP2 = true
 	s.StartTLS()
