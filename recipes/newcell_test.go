@@ -65,8 +65,8 @@ func TestGroupWatchYieldsMemberOfNewCell(t *testing.T) {
 	})
 }
 
-// After the cell is replaced by a new one, an Update by an old group member fails instead of
-// overwriting a new member with the same ID.
+// After the cell is replaced, a process that joined a recipes.Group in the old cell cannot
+// overwrite the metadata of a process that joined the new cell under the same ID.
 func TestUpdateDoesNotChangeMemberOfNewCell(t *testing.T) {
 	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {
 		remote, err := recipes.NewGroup(cell.Dial(), "/svc/web")
@@ -81,9 +81,11 @@ func TestUpdateDoesNotChangeMemberOfNewCell(t *testing.T) {
 	})
 }
 
-// A job that fails after its cell was replaced does not erase the new cell's record that another
-// process has completed the job.
+// Once a job has succeeded in a new cell, Locker.Run does not repeat the job, even if an attempt
+// that began in the previous cell fails afterwards.
 func TestFailedRunKeepsRecordOfNewCell(t *testing.T) {
+	// A failed run deletes its record of the run, so that the job can be retried. It must not
+	// delete the record that the successful run wrote at the same path in the new cell.
 	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx, remote := within(t, 2*time.Minute), cell.Dial()
 		run := func(c *chubby.Client, job func(context.Context) error) (bool, error) {

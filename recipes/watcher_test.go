@@ -52,8 +52,8 @@ func TestWatcherUpdateNotifiesOtherWatchers(t *testing.T) {
 	wantErr(t, err, chubby.ErrBadOptions)
 }
 
-// During an outage, Watcher.Update returns quickly instead of blocking its caller, and the other
-// Watchers are notified once the outage ends.
+// While the cell has no quorum, Watcher.Update, which announces a change to other processes,
+// returns an error quickly and delivers the announcement once the quorum is back.
 func TestWatcherUpdateIsDeliveredAfterOutage(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")

@@ -41,9 +41,10 @@ type raftInTerm struct {
 
 func (r *raftInTerm) CurrentTerm() uint64 { return r.term }
 
-// When checking whether a follower has lost data, a Raft leader expects only committed entries from
-// earlier terms, because another leader may have replaced the uncommitted entries.
+// A re-elected Raft leader does not require a follower to still have uncommitted entries that the
+// follower acknowledged in an earlier term, because another leader may have replaced them.
 func TestCommittedEntriesAreOwedInLaterTerms(t *testing.T) {
+	// The follower must still have the committed entries. Otherwise its disk was rolled back.
 	p, r := &peer{t: new(Transport)}, &raftInTerm{term: 3}
 	var view raftView = r
 	p.t.attachedRaft.Store(&view)
@@ -58,8 +59,8 @@ func TestCommittedEntriesAreOwedInLaterTerms(t *testing.T) {
 	}
 }
 
-// A follower detects when incoming log entries have Raft terms that are impossible given the last
-// entry of its snapshot.
+// contradictsEntry reports a conflict when an AppendEntries request disagrees with the follower's
+// snapshot, for example by giving a different Raft term for the snapshot's last entry.
 func TestAppendThatContradictsSnapshotIsDetected(t *testing.T) {
 	const index, term = 10, 3 // the last entry in the snapshot
 	for _, c := range []struct {

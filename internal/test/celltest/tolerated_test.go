@@ -76,9 +76,10 @@ func TestNewRaftLeaderDoesNotCountUnreachableVoter(t *testing.T) {
 	}, calm)
 }
 
-// Two diskless replicas keep their data through a rolling update that turns off their witness, even
-// if one old replica is unreachable.
+// When one of two diskless replicas is lost, its replacement keeps the data after the other replica
+// shuts down, even if the replacement runs without their Witness option.
 func TestDroppingWitnessKeepsDataWithReplicaDown(t *testing.T) {
+	// This happens during a rolling update that removes the Witness option.
 	synctest.Test(t, func(t *testing.T) {
 		store := &register{takes: 5 * time.Millisecond}
 		s, old := runReplicas(t, 2, func(o *chubby.Options) { o.Witness = store })

@@ -56,8 +56,8 @@ func TestZoneGetsItsVotesBack(t *testing.T) {
 	}, expectThree)
 }
 
-// A four-member cell elects a new Raft leader if the old leader crashes when a member's demotion or
-// removal has reached only that member.
+// A four-member cell elects a new Raft leader when the old leader crashes midway through demoting
+// or removing a follower, before the other two followers learn of the change.
 func TestElectionSucceedsAfterPartialDemotion(t *testing.T) {
 	t.Parallel()
 	check := func(t *testing.T, cell *chubbytest.Cell, leader int) {

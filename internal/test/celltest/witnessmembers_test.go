@@ -47,8 +47,8 @@ func TestPairGrowingToThreeSurvivesAnyCrash(t *testing.T) {
 	}
 }
 
-// When a new node replaces one of two nodes with a witness, the cell accepts writes even if the
-// Raft leader crashes right after removing the old node.
+// In a cell of two nodes and a witness, a new node that replaces the follower accepts writes, even
+// if the Raft leader crashes right after removing the old follower.
 func TestPairSurvivesLeaderCrashDuringNodeSwap(t *testing.T) {
 	t.Parallel()
 	for _, pause := range []time.Duration{0, time.Second} {
@@ -105,8 +105,8 @@ func TestWitnessLosesVoteWhenNoNodeConfiguresIt(t *testing.T) {
 	})
 }
 
-// When a node that cannot use the witness joins a two-node cell, the node reports ready only after
-// the cell has stopped counting the witness's vote.
+// When a third node without the Witness option joins two nodes and a witness, it reports ready only
+// after the cell has revoked the witness's vote, which three nodes do not need.
 func TestWitnessLosesVoteBeforeThirdNodeIsReady(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
@@ -140,9 +140,11 @@ func TestThirdNodeIsUnreadyWhileLeaderRunsAlone(t *testing.T) {
 	})
 }
 
-// When a third node joins two nodes whose witness cannot be updated, the new node reports ready
-// only once the cell can survive a crash of the Raft leader.
+// A third node that joins a two-node cell while the witness store refuses writes reports ready only
+// once the cell can survive a crash of the Raft leader.
 func TestThirdNodeIsUnreadyWhileWitnessIsOutdated(t *testing.T) {
+	// Because the store refuses writes, the witness cannot record that the follower has caught up
+	// after the partition, and so would not vote for the follower.
 	for at := time.Duration(0); at < 200*time.Millisecond; at += 70 * time.Millisecond {
 		inPair(t, func(t *testing.T, p testPair) {
 			p.Partition([]int{p.other})
@@ -181,10 +183,12 @@ func TestNewDisklessCellTakesOverWitness(t *testing.T) {
 	})
 }
 
-// In a cell of two diskless replicas and a witness, a restarted replica makes the cell fault
-// tolerant again within seconds, even if its previous process kept losing its connection.
+// A diskless cell of two nodes and a witness is fault tolerant again within 6 s of a node's
+// restart, even if that node was repeatedly partitioned before.
 func TestReplacementDoesNotInheritFlappingBackoff(t *testing.T) {
 	t.Parallel()
+	// After repeated partitions, the Raft leader waits longer before it relies on the follower
+	// again. That backoff must not apply to the new process.
 	inPair(t, func(t *testing.T, p testPair) {
 		for range 4 {
 			p.Partition([]int{p.other})

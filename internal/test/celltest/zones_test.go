@@ -134,10 +134,12 @@ func TestZonesMoveNoVoteWithDisks(t *testing.T) {
 	}, zones.setZone, func(o *chubby.Options) { o.AutoReplace = 10 * time.Second })
 }
 
-// When two new replicas together allow more voters per availability zone, at least one of them is a
-// voter by the time both report ready.
+// When two replicas join a cell with one voter in each of three availability zones, at least one
+// new replica is a voter by the time both report ready.
 func TestReplicasThatRaiseZoneQuotaAreReadyWithVotes(t *testing.T) {
 	t.Parallel()
+	// The cell limits the voters per zone, so that it survives the loss of any zone. One new
+	// replica alone may not vote, but two in different zones raise the limit from one voter to two.
 	const zones zoneLayout = "abcab"
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()

@@ -23,8 +23,9 @@ func TestStandbySucceedsLeaderThatCrashedAndRestarted(t *testing.T) {
 	})
 }
 
-// A healthy standby takes over from a crashed leader, even if that leader restarts with a higher
-// priority during the wait before its lock is granted again (the lock-delay).
+// When a high-priority application leader crashes and restarts while LockDelay still keeps the
+// election's lock unavailable, a healthy standby becomes the next leader instead of the restarted
+// process.
 func TestRestartedLeaderStaysBehindDuringLockDelay(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		delay := chubby.LockDelay(10 * time.Second)

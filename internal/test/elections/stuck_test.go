@@ -116,8 +116,8 @@ func TestEvictedLeaderThatKeepsRunningIsReported(t *testing.T) {
 	})
 }
 
-// When key names are hidden by HideNames or access control lists, the HTTP status pages report a
-// leader that fails to stop without revealing the election's path.
+// When key names are hidden, the HTTP status pages omit the election's path from their warning
+// about an application leader that ignores cancellation.
 func TestStuckLeaderKeepsHiddenPathSecret(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		node := s.cell.Node(0)

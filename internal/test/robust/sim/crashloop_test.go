@@ -31,8 +31,8 @@ func TestFleetReplacesCrashingLeader(t *testing.T) {
 	runCrashLoop(t, "crash loop", false)
 }
 
-// A healthy standby takes over when the application leader crashes and restarts during the wait
-// before its lock is granted again (the lock-delay).
+// When the application leader crashes, a healthy standby takes over, even if the crashed process is
+// back while LockDelay still keeps the election's lock unavailable.
 func TestFleetReplacesCrashingLeaderWithLockDelay(t *testing.T) {
 	runCrashLoop(t, "crash loop with lock-delay", true)
 }

@@ -109,8 +109,9 @@ var cases = map[string]func(t *testing.T, note func(...any)){
 	},
 }
 
-// Eight goroutines use each source of nondeterminism, and the test logs a hash of what they
-// observed for the replay tool to compare between runs.
+// This fixture for the replay tool, which makes test runs reproducible, logs a hash of
+// nondeterministic events such as goroutine switches; runs with the same seed must log the same
+// hash.
 func TestCases(t *testing.T) {
 	for name, f := range cases {
 		t.Run(name, func(t *testing.T) {
@@ -138,8 +139,8 @@ func TestCases(t *testing.T) {
 	}
 }
 
-// Four goroutines race to increment a counter, so that this test fails with some of the replay
-// tool's seeds.
+// This fixture has a deliberate race and is meant to fail with some random seeds, so that the
+// replay tool, which makes test runs reproducible, has a failure to reproduce.
 func TestLostUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
