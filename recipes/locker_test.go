@@ -130,7 +130,7 @@ func TestLockerSkipsJobWithoutQuorum(t *testing.T) {
 }
 
 // Locker.Run records only successful runs, so a job that fails or loses its lock can run again.
-func TestLockerRunCountsOnlySuccess(t *testing.T) {
+func TestLockerRunRecordsOnlySuccessfulRuns(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
 		var all [2]*recipes.Locker[*chubby.Lock]
@@ -174,7 +174,7 @@ func TestLockerRunCountsOnlySuccess(t *testing.T) {
 }
 
 // Locker.Run does not record a job that panics, so the job can run again.
-func TestLockerRunDoesNotCountPanic(t *testing.T) {
+func TestLockerRunAllowsRetryAfterPanic(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		jobs, err := recipes.NewLocker[*chubby.Lock](cell.Leader().Client, "/jobs", time.Hour)
 		must(t, err)

@@ -67,7 +67,7 @@ func TestGroupWatchYieldsMemberOfNewCell(t *testing.T) {
 
 // After the cell is replaced, a process that joined a recipes.Group in the old cell cannot
 // overwrite the metadata of a process that joined the new cell under the same ID.
-func TestUpdateDoesNotChangeMemberOfNewCell(t *testing.T) {
+func TestStaleGroupMemberCannotOverwriteMemberOfNewCell(t *testing.T) {
 	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {
 		remote, err := recipes.NewGroup(cell.Dial(), "/svc/web")
 		must(t, err)
@@ -83,7 +83,7 @@ func TestUpdateDoesNotChangeMemberOfNewCell(t *testing.T) {
 
 // Once a job has succeeded in a new cell, Locker.Run does not repeat the job, even if an attempt
 // that began in the previous cell fails afterwards.
-func TestFailedRunKeepsRecordOfNewCell(t *testing.T) {
+func TestFailedJobOfOldCellDoesNotCauseRerunInNewCell(t *testing.T) {
 	// A failed run deletes its record of the run, so that the job can be retried. It must not
 	// delete the record that the successful run wrote at the same path in the new cell.
 	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {
@@ -112,7 +112,7 @@ func TestFailedRunKeepsRecordOfNewCell(t *testing.T) {
 
 // If the cell is replaced while a process waits to leave a barrier, Leave returns ErrUncertain,
 // even if the same barrier completes in the new cell.
-func TestLeaveDoesNotReportRoundOfNewCell(t *testing.T) {
+func TestBarrierLeaveIsUncertainAfterCellIsReplaced(t *testing.T) {
 	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {
 		enterTwo := func(c *chubby.Client) (p, q *recipes.Party) {
 			b, err := recipes.NewDoubleBarrier(c, "/svc/stage", 2)

@@ -198,7 +198,7 @@ func TestShardsKeepOneOwnerThroughFaults(t *testing.T) {
 
 // If a worker's function returns an error, Shards.Run returns that error and the other worker takes
 // over the failed worker's share of the work.
-func TestShardsRunHandsOverPartsOnError(t *testing.T) {
+func TestShardsRunHandsOverShardsOnError(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
 		floor := newFloor(t)

@@ -9,7 +9,7 @@ import (
 )
 
 // A node reports the expiry of the certificate that it currently presents, also after a renewal.
-func TestExpiryIsThatOfPresentedCertificate(t *testing.T) {
+func TestNodeReportsExpiryOfCurrentCertificate(t *testing.T) {
 	at := func(day int) time.Time { return time.Date(2030, 1, day, 0, 0, 0, 0, time.UTC) }
 	until := func(day int) tls.Certificate { return tls.Certificate{Leaf: &x509.Certificate{NotAfter: at(day)}} }
 	want := func(o *ownCertificate, what string, end time.Time) {

@@ -59,7 +59,7 @@ func TestHandshakesRunInArrivalOrder(t *testing.T) {
 
 // When too many incoming connections wait for a handshake, a node drops a connection of the host
 // that has the most waiting.
-func TestFullQueueDropsBusiestHost(t *testing.T) {
+func TestFullHandshakeQueueDropsConnectionOfBusiestHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHandshakeQueue(1)
 		stop := make(chan struct{})

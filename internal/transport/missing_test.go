@@ -11,7 +11,7 @@ import (
 
 // A node's list of unreachable servers contains only cell members that it has tried and failed to
 // reach.
-func TestMissingNamesOnlyUnreachableMembers(t *testing.T) {
+func TestUnreachableListHasOnlyMembersThatFailedToConnect(t *testing.T) {
 	net := memnet.New()
 	x := newTestTransport(t, net, "n1", nil)
 	y := newTestTransport(t, net, "n2", nil)

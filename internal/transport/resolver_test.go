@@ -25,7 +25,7 @@ func testNames(t *testing.T, ask func(ctx context.Context, host string) ([]strin
 
 // A DNS lookup continues after its caller times out, so a later attempt gets the result without a
 // second query.
-func TestLookupOutlivesItsCaller(t *testing.T) {
+func TestDNSLookupContinuesAfterCallerTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked := 0
 		n := testNames(t, func(ctx context.Context, host string) ([]string, error) {

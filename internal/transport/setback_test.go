@@ -8,7 +8,7 @@ import (
 
 // The Raft leader reports a follower as rolled back when the follower has lost entries that it
 // acknowledged, unless another leader could have legitimately removed them.
-func TestLostEntriesAreToldFromTruncation(t *testing.T) {
+func TestLeaderDistinguishesRollbackFromLogTruncation(t *testing.T) {
 	p := &peer{t: new(Transport)}
 	p.recordSend(&raft.AppendEntriesRequest{Term: 3})
 	p.recordAck(3, 10, 3, true)
@@ -43,7 +43,7 @@ func (r *raftInTerm) CurrentTerm() uint64 { return r.term }
 
 // A re-elected Raft leader does not require a follower to still have uncommitted entries that the
 // follower acknowledged in an earlier term, because another leader may have replaced them.
-func TestCommittedEntriesAreOwedInLaterTerms(t *testing.T) {
+func TestRollbackCheckIgnoresUncommittedEntriesOfOldTerms(t *testing.T) {
 	// The follower must still have the committed entries. Otherwise its disk was rolled back.
 	p, r := &peer{t: new(Transport)}, &raftInTerm{term: 3}
 	var view raftView = r

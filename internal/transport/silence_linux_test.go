@@ -11,7 +11,7 @@ import (
 
 // A call succeeds although the peer process stalls for twice the connection's timeout, as long as
 // the peer's kernel acknowledges data.
-func TestStreamOutlastsBusyProcess(t *testing.T) {
+func TestCallSurvivesStalledPeerWhoseKernelStillAcks(t *testing.T) {
 	// The test runs in real time, because only real sockets acknowledge data.
 	t.Parallel()
 	var busy hook.Gate

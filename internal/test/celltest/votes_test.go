@@ -33,7 +33,7 @@ func awaitTrue(t *testing.T, most time.Duration, what string, ok func() bool) {
 
 // When two partitioned voters reconnect, they get their votes back from the replicas that replaced
 // them, even if a replacement has become the Raft leader.
-func TestZoneGetsItsVotesBack(t *testing.T) {
+func TestReconnectedVotersRegainVotesFromReplacements(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 7, func(t *testing.T, cell *chubbytest.Cell) {

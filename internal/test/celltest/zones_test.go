@@ -121,7 +121,7 @@ func TestClosingVoterPassesVoteWithinZone(t *testing.T) {
 
 // A cell whose nodes have disks reports each node's availability zone, but does not move votes to
 // balance the zones.
-func TestZonesMoveNoVoteWithDisks(t *testing.T) {
+func TestCellWithDisksDoesNotRebalanceVotesAcrossZones(t *testing.T) {
 	t.Parallel()
 	const zones zoneLayout = "aabc"
 	inBubble(t, 4, func(t *testing.T, cell *chubbytest.Cell) {
@@ -136,7 +136,7 @@ func TestZonesMoveNoVoteWithDisks(t *testing.T) {
 
 // When two replicas join a cell with one voter in each of three availability zones, at least one
 // new replica is a voter by the time both report ready.
-func TestReplicasThatRaiseZoneQuotaAreReadyWithVotes(t *testing.T) {
+func TestReplicasJoiningTwoZonesGainVoteBeforeBothAreReady(t *testing.T) {
 	t.Parallel()
 	// The cell limits the voters per zone, so that it survives the loss of any zone. One new
 	// replica alone may not vote, but two in different zones raise the limit from one voter to two.

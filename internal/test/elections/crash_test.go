@@ -26,7 +26,7 @@ func TestStandbySucceedsLeaderThatCrashedAndRestarted(t *testing.T) {
 // When a high-priority application leader crashes and restarts while LockDelay still keeps the
 // election's lock unavailable, a healthy standby becomes the next leader instead of the restarted
 // process.
-func TestRestartedLeaderStaysBehindDuringLockDelay(t *testing.T) {
+func TestStandbyTakesOverIfLeaderRestartsDuringLockDelay(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		delay := chubby.LockDelay(10 * time.Second)
 		s.supervise("crashing", 10*time.Second, 0, true, ordered(1, delay))

@@ -118,7 +118,7 @@ func TestEvictedLeaderThatKeepsRunningIsReported(t *testing.T) {
 
 // When key names are hidden, the HTTP status pages omit the election's path from their warning
 // about an application leader that ignores cancellation.
-func TestStuckLeaderKeepsHiddenPathSecret(t *testing.T) {
+func TestStuckLeaderWarningOmitsHiddenElectionPath(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		node := s.cell.Node(0)
 		cancel, _ := s.startStuck(node.Client, ordered(0))

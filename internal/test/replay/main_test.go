@@ -64,7 +64,7 @@ func TestFailingSeedReproducesFailure(t *testing.T) {
 
 // When the replay tool cannot patch the installed Go runtime to make tests deterministic, it
 // returns an error that says why.
-func TestUnsupportedGoIsNamed(t *testing.T) {
+func TestReplayExplainsWhyGoRuntimeIsUnsupported(t *testing.T) {
 	known, empty := knownVersions[0]+".3", t.TempDir()
 	for want, tools := range map[string]toolchain{
 		"this is go1.99.0, and replay knows only": {empty, "go1.99.0", "cache"},
