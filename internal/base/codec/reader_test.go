@@ -37,7 +37,8 @@ func TestReaderRefusesMalformedInput(t *testing.T) {
 	}
 }
 
-// After an error, a Reader returns zero values and End reports that first error.
+// Once decoding a binary message has failed, the decoder returns zero for further fields, and
+// reports the original error when the caller finishes.
 func TestReaderKeepsFirstError(t *testing.T) {
 	var r Reader
 	r.Reset([]byte("abc"), errTest)

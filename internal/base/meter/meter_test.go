@@ -122,7 +122,8 @@ func TestMinutesReportWritesAndLatency(t *testing.T) {
 	})
 }
 
-// BenchmarkObserve measures recording one duration in a histogram and in a Slowest.
+// BenchmarkObserve measures the cost of recording one duration in both a latency histogram and the
+// statistic that keeps the last minute's maximum.
 func BenchmarkObserve(b *testing.B) {
 	var h Durations
 	var s Slowest

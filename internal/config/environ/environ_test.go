@@ -31,8 +31,8 @@ func (s *settings) vars() []Var {
 	}
 }
 
-// Read parses each type of environment variable, and ignores unrelated variables and those that
-// Kubernetes adds for Services.
+// The parser for environment variables converts their text into settings such as booleans,
+// durations, byte sizes and lists, and ignores unrelated variables.
 func TestReadParsesEachVariableType(t *testing.T) {
 	for _, c := range []struct {
 		env  string

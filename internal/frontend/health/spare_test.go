@@ -9,9 +9,10 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// When the health check cannot connect to one voter, its report still takes the number of failures
-// that the cell can tolerate from the Raft leader.
+// If the health check cannot reach one of three voters but the Raft leader still can, the health
+// report says that one member may fail.
 func TestUnprobedVoterCountsByTheLeader(t *testing.T) {
+	// The report must repeat the Raft leader's own count of tolerable failures, also if that is 0.
 	for tolerated, want := range []string{"none may fail", "one may fail"} {
 		f := healthy(3)
 		f.status(0).Tolerated = tolerated

@@ -191,8 +191,8 @@ func (w *world) count(l list) {
 	}
 }
 
-// Three nodes never bootstrap two cells and can always end up in one, for any order of responses
-// and the loss of any one disk.
+// Three nodes that start together never bootstrap two separate cells and never get permanently
+// stuck, in whatever order their messages arrive, even if one node loses its disk.
 func TestBootstrapModelYieldsExactlyOneCell(t *testing.T) {
 	for _, faults := range []uint8{0, 1} {
 		first := world{at: [3]seat{{disk: 1}, {disk: 1}, {disk: 1}}}

@@ -70,8 +70,8 @@ func TestResolverBoundsWaitsAndKeepsAddresses(t *testing.T) {
 	})
 }
 
-// A node that is looking for peers to form a cell does only a limited number of DNS lookups per
-// second, even if a peer announces a change every millisecond.
+// A node that is searching for peers limits its DNS lookups per second, even if a peer's messages
+// prompt it to search again every millisecond.
 func TestRoundsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)

@@ -8,8 +8,8 @@ import (
 	"github.com/chubbygo/chubby/internal/node/leadership"
 )
 
-// A node without a disk skips its probation period, which guards against crash loops, only if its
-// process is older than the cell.
+// A new node without a disk normally waits before becoming a voter, in case it is crash-looping,
+// but skips that wait if it was already running when the cell was bootstrapped.
 func TestOnlyProcessOlderThanCellSkipsTrial(t *testing.T) {
 	// cellAge is in milliseconds.
 	for cellAge, wantTrial := range map[uint64]bool{0: false, 500: false, 600: true, 2000: true} {

@@ -24,8 +24,8 @@ func TestOnlyNodesBeyondSevenAwaitFounders(t *testing.T) {
 	}
 }
 
-// A node that waits for other nodes to bootstrap the cell stops waiting early if one of them
-// reports a Raft leader, disappears or is replaced.
+// A node that sits idle while seven others bootstrap the cell resumes its attempts to join as soon
+// as one of the seven reports a Raft leader, stops or restarts.
 func TestAwaitFoundersReturns(t *testing.T) {
 	const soon = founderProbeInterval
 	for _, c := range []struct {

@@ -14,7 +14,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// A former Raft leader refuses a client's requests to cache a key or to keep its cache valid.
+// A node that is no longer the Raft leader returns ErrNotLeader when a client asks for permission
+// to cache a key or to go on using its cached keys.
 func TestCacheGrantIsConfirmed(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, b *bench, lead *testNode) {
 		term, session := lead.term.Load(), lead.session(sessionLease, true)
@@ -147,8 +148,8 @@ func TestMemberCachingNeedsReadLease(t *testing.T) {
 	})
 }
 
-// When a member asks to cache a key, the Raft leader returns a log index no older than the last
-// write.
+// The Raft leader tells a follower that wants to cache a key to first apply all of the cell's
+// completed writes, so that the follower cannot cache a stale value.
 func TestFillIndexCoversRegistration(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		for range 10 {

@@ -13,7 +13,7 @@ func followersOf(b *bench, lead *testNode) []*testNode {
 }
 
 // When a voter is removed from the cell, the Raft leader drops its in-memory records of that voter,
-// and does not give that voter's cache ID to another member.
+// so that the records do not leak.
 func TestRemovedMemberLeavesNoRecords(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		term, followers := lead.term.Load(), followersOf(b, lead)
@@ -40,6 +40,7 @@ func TestRemovedMemberLeavesNoRecords(t *testing.T) {
 		if got := len(term.caches.mu.members); got != 0 {
 			t.Errorf("%d cache numbers, want none", got)
 		}
+		// The number that identified the removed voter's read cache must not be reused.
 		if term.caches.memberNumber(stays) == number {
 			t.Error("another member got the cache number of the removed member")
 		}

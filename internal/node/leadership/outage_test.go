@@ -20,8 +20,8 @@ func (s *testNode) confirmIn(t *testing.T, d time.Duration) {
 	time.Sleep(leaseTick)
 }
 
-// When the Raft leader repeatedly loses its quorum for half a second, it counts that time against
-// long session leases, but not against short ones.
+// When the Raft leader repeatedly loses its quorum for half a second, it extends a 1.5 s session
+// lease by the lost time, but not a long lease that can survive such outages.
 func TestRepeatedOutagesCountOnlyForLongLeases(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, _ *bench, n *testNode) {
 		const outage, outages = 500 * time.Millisecond, 6
@@ -74,9 +74,10 @@ func TestSteadilySlowRoundsCountForShortLeases(t *testing.T) {
 	})
 }
 
-// When a network outage lasts slightly longer than a session's lease, an idle Raft leader gives the
-// client time to renew the session afterwards.
+// When the Raft leader is cut off from the other voters until just after a session would have
+// expired, it extends the lease so that the client can still renew.
 func TestOutageAtEndOfLeaseLeavesTimeToRenew(t *testing.T) {
+	// The leader gets no requests, so it must notice the outage through a quorum check of its own.
 	for phase := time.Duration(0); phase < auditInterval; phase += auditInterval / 4 {
 		inCell(t, 3, func(t *testing.T, _ *bench, n *testNode) {
 			// Vary the start relative to the leader's periodic audit of the members' states. The

@@ -44,7 +44,8 @@ func TestTermStandsOnlyWhileCurrent(t *testing.T) {
 	})
 }
 
-// ParseFoundAnswer accepts any input or fails with wire.ErrMessage, without excessive allocation.
+// Whatever bytes a peer sends as its description during bootstrap, the parser never panics or
+// allocates excessively, and its only error is wire.ErrMessage.
 func FuzzParseFoundAnswer(f *testing.F) {
 	f.Add([]byte(`{"Cell":"local","ID":"a","Server":"a.1","Peers":["a"],"Founded":{"Epoch":1,"Servers":[]}}`))
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// A write that is delayed while Raft leadership moves to another node and back must not succeed
-// until clients' cached copies of the old value have expired.
+// A Raft leader that queues a write, loses leadership and regains it must not acknowledge the write
+// while a client can still read the old value, cached under the interim leader.
 func TestWriteTakenUnderEarlierLeadership(t *testing.T) {
 	inThree(t, func(t *testing.T, nodes []*Node, a *Node) {
 		newCaller(t, a).set(t, "/f", []byte("old"))

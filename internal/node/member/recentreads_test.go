@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A member detects that an unchanged key is read twice in quick succession, while remembering only
-// a limited number of past reads.
+// A member considers a key worth caching only if the key is read twice in quick succession without
+// changing in between.
 func TestRecentReadsDetectsRepeatsWithinBounds(t *testing.T) {
 	f := newRecentReads()
 	for _, tt := range []struct {
@@ -27,6 +27,7 @@ func TestRecentReadsDetectsRepeatsWithinBounds(t *testing.T) {
 			t.Errorf("%s at revision %d after %v: %v", tt.path, tt.revision, tt.at, got)
 		}
 	}
+	// The number of remembered reads is limited.
 	for i := range 5 * recentReadsMax {
 		f.isFirstRead(fmt.Sprint("/", i), 1, 4*recentReadsWindow)
 	}

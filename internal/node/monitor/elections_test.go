@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// To detect unstable elections, a node counts the leader changes of the last ten minutes, for a
-// limited number of elections.
+// A node reports an application's election as flapping when its leader changes often, and stops
+// reporting it once those changes are ten minutes old.
 func TestElectionFlapCountsExpireAndAreBounded(t *testing.T) {
 	var c leaderCounts
 	start := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
@@ -24,6 +24,7 @@ func TestElectionFlapCountsExpireAndAreBounded(t *testing.T) {
 	if len(c.byPath) != 0 {
 		t.Errorf("it remembers %v", c.byPath)
 	}
+	// The number of tracked elections is limited.
 	for i := range 2 * maxCountedElections {
 		c.add(fmt.Sprint("/e", i), start)
 	}

@@ -32,7 +32,8 @@ func TestSlownessIsAttributedToItsCause(t *testing.T) {
 	}
 }
 
-// The Go runtime still exports the scheduler latency histogram that the monitor reads.
+// The Go runtime still exports the scheduler latency histogram that a node reads to detect that it
+// is short of CPU.
 func TestSchedulerDelayIsMeasured(t *testing.T) {
 	var d schedulerDelay
 	if delay := d.measure(); delay < 0 || len(d.before) == 0 {

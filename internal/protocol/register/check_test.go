@@ -105,8 +105,8 @@ func TestProveDetectsUnsafeStores(t *testing.T) {
 	}
 }
 
-// If another node writes to the witness store during the store's safety check, the check leaves
-// that value in place and returns ErrOverwritten.
+// If another node writes to the witness store while this node is testing the store's
+// compare-and-swap, the test returns ErrOverwritten and does not overwrite the other node's data.
 func TestProveLeavesAnotherValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, n := new(store), 0

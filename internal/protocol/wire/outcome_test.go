@@ -8,7 +8,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/allocs"
 )
 
-// Every command outcome that ParseOutcome accepts encodes back to the same bytes.
+// Any bytes that decode as the Raft leader's response to a write must encode back to the same
+// bytes.
 func FuzzParseOutcome(f *testing.F) {
 	f.Add(AppendOutcome(nil, Applied, &command.Result{Code: command.Conflict, Revision: 7}))
 	f.Add([]byte{byte(Refused), byte(Unknown)})

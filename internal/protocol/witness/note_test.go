@@ -130,8 +130,8 @@ func TestOnlyLaterDisklessCellTakesRegister(t *testing.T) {
 	}
 }
 
-// An invalid value in the witness store parses as empty, and a node with an empty log counts as up
-// to date only if the value lists that node.
+// Whatever bytes the witness store contains, parsing them never panics, and invalid data yields an
+// empty record instead of a partly filled one.
 func FuzzParseNote(f *testing.F) {
 	f.Add([]byte(`{"Cell":"c","Witness":"witness/W","Term":2,"Holders":["a.1","b.1"],"Writes":3,"Acked":{"Term":2,"Index":9}}`))
 	f.Add([]byte(`{"Holders":["a.1"],"Term":"two"}`))
@@ -140,6 +140,7 @@ func FuzzParseNote(f *testing.F) {
 		if !ok && !reflect.DeepEqual(n, note{}) {
 			t.Errorf("a value that is no note gives %+v", n)
 		}
+		// A node with an empty log may get the witness's vote only if the record names that node.
 		if n.seenBy(a, Position{}).Holder != slices.Contains(n.Holders, a) {
 			t.Errorf("an empty log counts as a holder's by %+v", n)
 		}

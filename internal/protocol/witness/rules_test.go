@@ -72,8 +72,8 @@ func TestGrantAcksOnlyReplicatedOrSoloEntries(t *testing.T) {
 	}
 }
 
-// A follower that goes down twice in one term counts as caught up only once it has the entries that
-// the Raft leader committed during the first outage.
+// In a two-node cell, the Raft leader remembers which entries it committed while the follower was
+// down, and does not consider the follower caught up without them, even after a second outage.
 func TestGrantRemembersAcksForWholeTerm(t *testing.T) {
 	var g Grant
 	g.Begin("witness/1", 5)

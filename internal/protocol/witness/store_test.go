@@ -36,8 +36,8 @@ func (r *delayedSlot) Swap(ctx context.Context, version string, value []byte) er
 	return r.slot.Swap(ctx, version, value)
 }
 
-// A node raises its timeout when routine reads of the witness store are slow, so that its first
-// request to lead alone succeeds.
+// After slow reads from the witness store, a node allows the store more time to respond, so that
+// its first write to the store in a failover does not time out.
 func TestClaimSucceedsAtOnceAfterSlowReads(t *testing.T) {
 	for _, takes := range []time.Duration{3 * time.Second, 9 * time.Second} {
 		t.Run(takes.String(), func(t *testing.T) {
