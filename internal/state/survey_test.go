@@ -36,7 +36,7 @@ func crowd(t testing.TB, locks int) *Machine {
 
 // The lock overview lists the locks with the longest wait first, and can be filtered by a search
 // text.
-func TestSurveyListsLongestWaitsFirst(t *testing.T) {
+func TestLockOverviewListsLongestWaitsFirst(t *testing.T) {
 	m := crowd(t, 1000)
 	root, _ := m.Publish()
 	v := root.Survey("")
@@ -66,7 +66,7 @@ func TestSurveyListsLongestWaitsFirst(t *testing.T) {
 
 // When access control lists are in use, the lock overview shows only the locks that everyone may
 // read.
-func TestSurveyShowsOnlyPublicLocks(t *testing.T) {
+func TestLockOverviewShowsOnlyPublicLocks(t *testing.T) {
 	m := crowd(t, 5)
 	set := func(path, data string) {
 		if r := apply(t, m, &command.Command{Kind: command.KindSet, Path: path, Data: []byte(data), Principal: "s1"}); r.Code != command.OK {

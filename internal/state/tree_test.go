@@ -9,7 +9,7 @@ import (
 
 // The in-memory tree behaves like a sorted map under random writes, and later writes never change
 // an earlier snapshot of the tree.
-func TestTreeMatchesMapAndFrozenCopiesStay(t *testing.T) {
+func TestTreeActsAsSortedMapAndSnapshotsNeverChange(t *testing.T) {
 	type writer struct {
 		tree tree[int]
 		want map[string]int

@@ -16,7 +16,7 @@ import (
 
 // A data directory survives a power cut even if an earlier failed fsync left some of its data only
 // in the page cache.
-func TestFailedSyncIsNotBelieved(t *testing.T) {
+func TestDataSurvivesPowerCutAfterFailedFsync(t *testing.T) {
 	const name = "CHUBBY_FAILED_SYNC"
 	if dir := os.Getenv(name); dir != "" {
 		p := &place{Config: Config{Dir: filepath.Join(dir, "a"), ID: "n1", Cell: "c"}}
@@ -74,7 +74,7 @@ func TestFailedSyncIsNotBelieved(t *testing.T) {
 	durable[journalFileName], durable[journalNoteName] = read(journalFileName), read(journalNoteName)
 
 	got, err := iotrace.Run(t.Context(), iotrace.Config{
-		Args: []string{os.Args[0], "-test.run=^TestFailedSyncIsNotBelieved$"}, Dir: shelf, Env: append(os.Environ(), name+"="+shelf),
+		Args: []string{os.Args[0], "-test.run=^TestDataSurvivesPowerCutAfterFailedFsync$"}, Dir: shelf, Env: append(os.Environ(), name+"="+shelf),
 	})
 	if errors.Is(err, errors.ErrUnsupported) {
 		t.Skip("calls cannot be recorded here: ", err)

@@ -37,7 +37,7 @@ func TestDurationsFillCumulativeBuckets(t *testing.T) {
 
 // The sliding-window statistics report the correct total for the last hour and maximum for the last
 // minute when events arrive at random times.
-func TestSlidingWindowsMatchEventList(t *testing.T) {
+func TestSlidingWindowsReportCorrectTotalAndMaximum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		type event struct {
 			at   time.Time
@@ -89,7 +89,7 @@ func TestSlidingWindowsMatchEventList(t *testing.T) {
 
 // The write statistics report the number and latency of writes for each recorded minute of the last
 // hour.
-func TestMinutesReportWritesAndLatency(t *testing.T) {
+func TestWriteStatsReportCountAndLatencyPerMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var m Minutes
 		for i := range 100 {

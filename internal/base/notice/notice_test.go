@@ -73,7 +73,7 @@ func TestFlappingStateIsLoggedOncePerMinute(t *testing.T) {
 }
 
 // The log rate limiter allows one message per minute on average, plus a small burst.
-func TestBudgetAllowsOnePerMinutePlusBurst(t *testing.T) {
+func TestLogRateLimitAllowsOnePerMinutePlusBurst(t *testing.T) {
 	for seed := range uint64(20) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		var b Budget

@@ -41,7 +41,7 @@ func TestSumsMatchKnownValues(t *testing.T) {
 
 // The streaming checksum equals the checksum of the whole input, for any write sizes and memory
 // alignment.
-func TestSumOfPieces(t *testing.T) {
+func TestStreamingSumEqualsSumOfWholeInput(t *testing.T) {
 	long := []byte(text + text)
 	d := New()
 	for from := range 8 {

@@ -10,7 +10,7 @@ import (
 
 // When several members are low on disk space, the health report tells the operator to start with
 // the member that already refuses writes.
-func TestNextNamesTheFullDisk(t *testing.T) {
+func TestHealthAdviceStartsWithMemberWhoseDiskIsFull(t *testing.T) {
 	f := healthy(3)
 	f.status(0).DiskFree, f.status(0).SlowestWrite = 200<<20, 2*time.Second
 	f.status(1).DiskFree = 100 << 20

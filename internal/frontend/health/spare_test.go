@@ -11,7 +11,7 @@ import (
 
 // If the health check cannot reach one of three voters but the Raft leader still can, the health
 // report says that one member may fail.
-func TestUnprobedVoterCountsByTheLeader(t *testing.T) {
+func TestReportUsesRaftLeadersCountOfTolerableFailures(t *testing.T) {
 	// The report must repeat the Raft leader's own count of tolerable failures, also if that is 0.
 	for tolerated, want := range []string{"none may fail", "one may fail"} {
 		f := healthy(3)
@@ -25,7 +25,7 @@ func TestUnprobedVoterCountsByTheLeader(t *testing.T) {
 
 // Just after the Raft leader crashes, while its followers have not noticed yet, the health report
 // must not claim that another member may fail.
-func TestCrashedLeaderIsNoSpare(t *testing.T) {
+func TestReportCountsJustCrashedRaftLeaderAsFailed(t *testing.T) {
 	f := healthy(3)
 	f.answers[0] = chubby.Probed{Addr: f.answers[0].Addr, Err: syscall.ECONNREFUSED}
 	if got := Judge(f.answers, f.view).Summary; strings.HasSuffix(got, ", one may fail") {
@@ -35,7 +35,7 @@ func TestCrashedLeaderIsNoSpare(t *testing.T) {
 
 // The health report shows an error from the witness (the external store that casts the third vote)
 // as soon as the error occurs.
-func TestWitnessLineShowsFirstFailure(t *testing.T) {
+func TestReportShowsWitnessErrorImmediately(t *testing.T) {
 	f := twoNodes()
 	for i := range 2 {
 		f.status(i).Witness.Trouble = "not a directory"

@@ -442,7 +442,7 @@ func TestNodeLeavesOnlyWhenLeaderSaysRemoved(t *testing.T) {
 
 // A member refuses Raft traffic from nodes outside its cell, except for vote requests while the
 // cell has no Raft leader.
-func TestAuthorizeLimitsNonMembers(t *testing.T) {
+func TestMemberRefusesRaftTrafficFromNonMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, _ := inCell(t, new(testNetwork), raft.Voter, false)
 		member, stranger := transport.PeerInfo{Server: "a.x"}, transport.PeerInfo{Server: "z.x"}

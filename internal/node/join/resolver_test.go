@@ -72,7 +72,7 @@ func TestResolverBoundsWaitsAndKeepsAddresses(t *testing.T) {
 
 // A node that is searching for peers limits its DNS lookups per second, even if a peer's messages
 // prompt it to search again every millisecond.
-func TestRoundsAreBounded(t *testing.T) {
+func TestPeerSearchLimitsDNSLookupsPerSecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)
 		n := w.open(t, Config{ID: "a", Join: []string{"a:1"}, Settings: leadership.Settings{Expect: 2}})

@@ -10,7 +10,7 @@ import (
 
 // A new node without a disk normally waits before becoming a voter, in case it is crash-looping,
 // but skips that wait if it was already running when the cell was bootstrapped.
-func TestOnlyProcessOlderThanCellSkipsTrial(t *testing.T) {
+func TestOnlyProcessOlderThanCellSkipsWaitToBecomeVoter(t *testing.T) {
 	// cellAge is in milliseconds.
 	for cellAge, wantTrial := range map[uint64]bool{0: false, 500: false, 600: true, 2000: true} {
 		synctest.Test(t, func(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 // When eight nodes start together, the node with the highest ID waits for the other seven to create
 // the cell, because a cell has at most seven voters.
-func TestOnlyNodesBeyondSevenAwaitFounders(t *testing.T) {
+func TestEighthNodeWaitsForOtherSevenToBootstrap(t *testing.T) {
 	round := map[string]Heard{"z:1": silence}
 	addrs := []string{"z:1"}
 	for _, id := range "abcdefgh" {
@@ -26,7 +26,7 @@ func TestOnlyNodesBeyondSevenAwaitFounders(t *testing.T) {
 
 // A node that sits idle while seven others bootstrap the cell resumes its attempts to join as soon
 // as one of the seven reports a Raft leader, stops or restarts.
-func TestAwaitFoundersReturns(t *testing.T) {
+func TestWaitForBootstrapEndsWhenPeerHasLeaderOrIsGone(t *testing.T) {
 	const soon = founderProbeInterval
 	for _, c := range []struct {
 		name        string

@@ -16,7 +16,7 @@ import (
 
 // A node that is no longer the Raft leader returns ErrNotLeader when a client asks for permission
 // to cache a key or to go on using its cached keys.
-func TestCacheGrantIsConfirmed(t *testing.T) {
+func TestFormerRaftLeaderRefusesCacheRequests(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, b *bench, lead *testNode) {
 		term, session := lead.term.Load(), lead.session(sessionLease, true)
 		ask := func(k wire.Kind) error {
@@ -150,7 +150,7 @@ func TestMemberCachingNeedsReadLease(t *testing.T) {
 
 // The Raft leader tells a follower that wants to cache a key to first apply all of the cell's
 // completed writes, so that the follower cannot cache a stale value.
-func TestFillIndexCoversRegistration(t *testing.T) {
+func TestMemberMustApplyLastWriteBeforeCachingKey(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		for range 10 {
 			if _, err := lead.do(&command.Command{Kind: command.KindSet, Path: "/f"}); err != nil {

@@ -26,7 +26,7 @@ func announceOf(term *Term, server raft.ServerID, d time.Duration) (*wire.Member
 
 // A Raft leader without a quorum never tells a node that it was removed from the cell, because a
 // newer leader may have just admitted that node.
-func TestOnlyALeaderSaysRemoved(t *testing.T) {
+func TestLeaderWithoutQuorumReportsNoNodeAsRemoved(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
 		l := lead.term.Load()
 		if a, err := announceOf(l, "n9.gone", time.Minute); err != nil || a.State != wire.MemberRemoved {
@@ -41,7 +41,7 @@ func TestOnlyALeaderSaysRemoved(t *testing.T) {
 
 // The Raft leader reports no node as removed while a membership change is in progress, because that
 // change may still be lost.
-func TestRemovedOnlyWhenCommitted(t *testing.T) {
+func TestRemovalIsReportedOnlyAfterItIsCommitted(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
 		l := lead.term.Load()
 		if err := l.changer.acquireSlot(t.Context(), "a test"); err != nil {

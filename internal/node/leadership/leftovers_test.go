@@ -10,7 +10,7 @@ import (
 
 // The Raft leader deletes the thousands of ephemeral keys of an expired session in several log
 // entries.
-func TestLargeSessionEndsInSteps(t *testing.T) {
+func TestKeysOfLargeExpiredSessionAreDeletedInBatches(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		if r, err := n.do(&command.Command{Kind: command.KindRaiseLevel, Term: n.Raft.CurrentTerm(), Level: 2}); err != nil || r.Code != command.OK {
 			t.Fatal(r, err)

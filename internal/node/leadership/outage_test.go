@@ -22,7 +22,7 @@ func (s *testNode) confirmIn(t *testing.T, d time.Duration) {
 
 // When the Raft leader repeatedly loses its quorum for half a second, it extends a 1.5 s session
 // lease by the lost time, but not a long lease that can survive such outages.
-func TestRepeatedOutagesCountOnlyForLongLeases(t *testing.T) {
+func TestRepeatedOutagesExtendOnlyShortLeases(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, _ *bench, n *testNode) {
 		const outage, outages = 500 * time.Millisecond, 6
 		term := n.term.Load()
@@ -61,7 +61,7 @@ func TestRepeatedOutagesCountOnlyForLongLeases(t *testing.T) {
 
 // A Raft leader whose quorum checks are all slow still expires an unrenewed session with a short
 // lease.
-func TestSteadilySlowRoundsCountForShortLeases(t *testing.T) {
+func TestShortLeaseExpiresDespiteSlowQuorumChecks(t *testing.T) {
 	inCell(t, 3, func(t *testing.T, _ *bench, n *testNode) {
 		id := n.session(time.Second, false)
 		n.late.Store(int64(400 * time.Millisecond))

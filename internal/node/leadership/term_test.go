@@ -29,7 +29,7 @@ func TestVoterConfirmsOnlyCurrentTerm(t *testing.T) {
 
 // A node considers itself the leader (Term.Stands) only while its leadership has not ended and its
 // term number matches Raft's current term.
-func TestTermStandsOnlyWhileCurrent(t *testing.T) {
+func TestNodeConsidersItselfLeaderOnlyInCurrentTerm(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		for number, want := range map[uint64]bool{n.Raft.CurrentTerm(): true, n.Raft.CurrentTerm() + 1: false} {
 			term := New(n.Node, number)

@@ -10,7 +10,7 @@ import (
 
 // A member makes a write visible to reads before it notifies watchers, so that a notified watcher
 // never reads the old value.
-func TestStateIsReadableBeforeItsEvents(t *testing.T) {
+func TestWriteIsReadableBeforeWatchersAreNotified(t *testing.T) {
 	n := found(t, Config{}, "n0")[0]
 	c := newCaller(t, n)
 	c.set(t, "/x", nil)

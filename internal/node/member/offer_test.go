@@ -11,7 +11,7 @@ import (
 
 // A Raft leader that queues a write, loses leadership and regains it must not acknowledge the write
 // while a client can still read the old value, cached under the interim leader.
-func TestWriteTakenUnderEarlierLeadership(t *testing.T) {
+func TestWriteQueuedInEarlierTermWaitsForCachesToExpire(t *testing.T) {
 	inThree(t, func(t *testing.T, nodes []*Node, a *Node) {
 		newCaller(t, a).set(t, "/f", []byte("old"))
 		write := setLater(a, "/f", "new")

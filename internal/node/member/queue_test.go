@@ -59,7 +59,7 @@ func TestFullQueueRefusesWritesButNotCloses(t *testing.T) {
 
 // A member frees a write's space in its queue of pending writes as soon as it returns the result,
 // so that the caller's next write is not refused for lack of room.
-func TestAnsweredCommandFreesQueueSpace(t *testing.T) {
+func TestCompletedWriteFreesQueueSpaceImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := found(t, Config{}, "n0")[0]
 		newCaller(t, n)

@@ -7,7 +7,7 @@ import (
 
 // When one of three voters is dead, a new Raft leader reports that the cell tolerates no further
 // failure, even before that leader is ready to serve requests.
-func TestToleratedBeforeTermOpens(t *testing.T) {
+func TestNewLeaderReportsFaultToleranceBeforeItIsReady(t *testing.T) {
 	inThree(t, func(t *testing.T, nodes []*Node, lead *Node) {
 		lost := nodes[0]
 		if lost == lead {

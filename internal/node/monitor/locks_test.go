@@ -14,7 +14,7 @@ import (
 
 // However many callers ask for the list of locks, the monitor spends at most 5% of one CPU on
 // building that list.
-func TestLockSurveysUseBoundedCPU(t *testing.T) {
+func TestListingLocksUsesBoundedCPU(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := surveyLimiter{running: make(chan struct{}, 1)}
 		looks, took := 0, 100*time.Millisecond

@@ -15,7 +15,7 @@ import (
 )
 
 // A client of an older release gets a backup in a format that the client can read.
-func TestContractBackupForAnOlderClient(t *testing.T) {
+func TestContractOlderClientGetsBackupItCanRead(t *testing.T) {
 	for _, old := range []struct {
 		level     uint32
 		version   byte // newest snapshot format that the release can read

@@ -31,7 +31,7 @@ func (s *endless) nextPart(context.Context, partCall) ([]byte, bool, error) {
 
 // A member that sends a long response in parts closes the data source exactly once, however the
 // transfer ends, and never while it is reading from that source.
-func TestCursorIsClosedOnce(t *testing.T) {
+func TestMultipartResponseClosesItsSourceOnce(t *testing.T) {
 	kind := &cursorKind{"test", 1, time.Second}
 	endBusy := func(t *testing.T, r *cursorTable, s *endless) {
 		s.during = func() {
@@ -81,7 +81,7 @@ func TestCursorIsClosedOnce(t *testing.T) {
 
 // When a client fetches long responses in parts, the member refuses invalid requests, such as
 // reusing a response's ID or fetching two parts of one response at once.
-func TestCursorTableRefusesInvalidUse(t *testing.T) {
+func TestInvalidRequestsForResponsePartsAreRefused(t *testing.T) {
 	one, other := &cursorKind{"one", 1, 0}, &cursorKind{"other", 1, 0}
 	r, s, surplus := new(cursorTable), new(endless), new(endless)
 	want := func(what string, want error) func([]byte, error) {

@@ -23,7 +23,7 @@ func (withoutLocks) LocksFor(context.Context, string, *wire.LocksCall) (*wire.Lo
 
 // A member never keeps a client subscribed to the events of another user's session, even if the
 // client subscribed before that session was created.
-func TestClientsTrackOnlyTheirOwnSessions(t *testing.T) {
+func TestClientsSubscribeOnlyToTheirOwnSessions(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	m := withoutLocks{member.New(member.Config{Life: life.New(log, func() {}), Logger: log})}
 	machine := state.NewMachine(state.New("test", 1))

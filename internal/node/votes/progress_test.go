@@ -7,7 +7,7 @@ import (
 
 // The Raft leader promotes a nonvoter that stays less than a second behind the log, but not one
 // that lags more or whose disk hangs.
-func TestPromotionOfLaggingNonvoter(t *testing.T) {
+func TestNonvoterIsPromotedOnlyIfLessThanASecondBehind(t *testing.T) {
 	const ms = time.Millisecond
 	lagsBy := func(d time.Duration) func(time.Duration) time.Duration {
 		return func(now time.Duration) time.Duration { return now - d }

@@ -47,7 +47,7 @@ func tableOf(letters string, rules Rules) Table {
 
 // Given the health of each member, the Raft leader decides which member to promote, demote or
 // remove next, for example by demoting an unreachable voter when a replacement is waiting.
-func TestUpkeepChoosesNextMembershipChange(t *testing.T) {
+func TestLeaderChoosesMembershipChangeByMemberHealth(t *testing.T) {
 	const disks, nothing = 0, "a look at the members"
 	for _, c := range []struct {
 		name, members string
@@ -90,7 +90,7 @@ func TestUpkeepChoosesNextMembershipChange(t *testing.T) {
 
 // In cells of up to ten members, the Raft leader replaces dead voters in a limited number of steps,
 // and no step reduces the number of failures that the cell can tolerate.
-func TestUpkeepOfLargeCells(t *testing.T) {
+func TestLargeCellReplacesDeadVotersSafely(t *testing.T) {
 	try := func(letters string, rules Rules) {
 		cell := tableOf(letters, rules)
 		count := func() (voters, margin int) {

@@ -63,7 +63,7 @@ func TestVotesWaitForPromisedLease(t *testing.T) {
 
 // A voter refuses the Raft leader a lease for local reads if the voter is busy casting a vote, the
 // leader's term is outdated, or the lease is too long.
-func TestVoterRefusesUnsafePromises(t *testing.T) {
+func TestVoterRefusesUnsafeReadLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := New(clock.Time())
 		decided, err := tr.Vote(t.Context())
@@ -82,7 +82,7 @@ func TestVoterRefusesUnsafePromises(t *testing.T) {
 
 // A follower that promised not to vote during the Raft leader's read lease may vote as soon as the
 // leader gives up that lease.
-func TestReleaseEndsOnlyEarlierPromises(t *testing.T) {
+func TestFollowerMayVoteOnceLeaderGivesUpLatestReadLease(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		term, round uint64

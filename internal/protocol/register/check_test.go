@@ -72,7 +72,7 @@ var errDown, errThrottled = errors.New("down"), errors.New("too many requests")
 
 // The safety check of a witness store returns ErrUnsafe if the store's compare-and-swap is not
 // atomic, and accepts a correct store that is merely slow.
-func TestProveDetectsUnsafeStores(t *testing.T) {
+func TestStoreCheckDetectsNonAtomicCompareAndSwap(t *testing.T) {
 	for name, c := range map[string]struct {
 		store *store
 		want  error
@@ -107,7 +107,7 @@ func TestProveDetectsUnsafeStores(t *testing.T) {
 
 // If another node writes to the witness store while this node is testing the store's
 // compare-and-swap, the test returns ErrOverwritten and does not overwrite the other node's data.
-func TestProveLeavesAnotherValue(t *testing.T) {
+func TestStoreCheckKeepsValueWrittenByAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, n := new(store), 0
 		err := Prove(t.Context(), s, "", func() []byte {

@@ -88,7 +88,7 @@ func TestComponentMayFillPathLimit(t *testing.T) {
 
 // When a path uses a file as if it were a directory, the error names that file and suggests
 // deleting it.
-func TestNotDirNamesFile(t *testing.T) {
+func TestNotADirectoryErrorNamesTheFile(t *testing.T) {
 	err := ResultError("p", &command.Result{Code: command.NotDir, Path: "/file"})
 	if !errors.Is(err, fault.ErrNotDir) || !strings.Contains(err.Error(), "/file is a file") || !strings.Contains(err.Error(), "delete") {
 		t.Error(err)

@@ -42,7 +42,7 @@ func vote(t *testing.T, v *Voter, id, self raft.ServerID, term uint64, last Posi
 
 // The witness votes for a node that it has no record of only if that node's log provably contains
 // all committed entries.
-func TestVoteForUnnamedNode(t *testing.T) {
+func TestWitnessVotesForUnknownNodeOnlyIfLogIsComplete(t *testing.T) {
 	const c = raft.ServerID("c.1")
 	r, id, va, _ := found(t)
 	claim(t, va, id, a, 2, true, true)
@@ -103,7 +103,7 @@ func TestCloneStopsOriginalFromRunningAlone(t *testing.T) {
 
 // A new cell may overwrite another cell's data in the witness store only if both cells have the
 // same name, both run without disks, and the other cell is older.
-func TestOnlyLaterDisklessCellTakesRegister(t *testing.T) {
+func TestOnlyNewerDisklessCellMayTakeOverWitnessStore(t *testing.T) {
 	for _, c := range []struct {
 		old, next Lineage
 		takes     bool

@@ -4,7 +4,7 @@ import "testing"
 
 // The witness votes for at most one node per Raft term, and never for a node that may lack
 // committed entries.
-func TestWitnessVotesOnlyForHolderOncePerTerm(t *testing.T) {
+func TestWitnessVotesOncePerTermAndOnlyForUpToDateNode(t *testing.T) {
 	for _, c := range []struct {
 		name           string
 		seen           Seen
@@ -31,7 +31,7 @@ func TestWitnessVotesOnlyForHolderOncePerTerm(t *testing.T) {
 
 // In a two-node cell, the witness acknowledges a log entry only if the follower has stored it too,
 // or if the witness has allowed the Raft leader to continue alone.
-func TestGrantAcksOnlyReplicatedOrSoloEntries(t *testing.T) {
+func TestWitnessAcksEntryOnlyIfReplicatedOrLeaderIsAlone(t *testing.T) {
 	const w, term = "witness/1", 5
 	alone := Grant{Witness: w, Term: term, Alone: true, Acked: 8}
 	held, over := alone, alone
@@ -74,7 +74,7 @@ func TestGrantAcksOnlyReplicatedOrSoloEntries(t *testing.T) {
 
 // In a two-node cell, the Raft leader remembers which entries it committed while the follower was
 // down, and does not consider the follower caught up without them, even after a second outage.
-func TestGrantRemembersAcksForWholeTerm(t *testing.T) {
+func TestFollowerMustCatchUpOnAllOutagesOfTheTerm(t *testing.T) {
 	var g Grant
 	g.Begin("witness/1", 5)
 	g.Acknowledges("witness/1", 5, 9, 0)

@@ -38,7 +38,7 @@ func (r *delayedSlot) Swap(ctx context.Context, version string, value []byte) er
 
 // After slow reads from the witness store, a node allows the store more time to respond, so that
 // its first write to the store in a failover does not time out.
-func TestClaimSucceedsAtOnceAfterSlowReads(t *testing.T) {
+func TestFirstWitnessWriteSucceedsAfterSlowReads(t *testing.T) {
 	for _, takes := range []time.Duration{3 * time.Second, 9 * time.Second} {
 		t.Run(takes.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -21,7 +21,7 @@ func (d *deaf) Load(ctx context.Context) ([]byte, string, error) {
 
 // Calls to a hanging witness store return at about their deadline, and succeed again once the store
 // responds.
-func TestHangingRegisterDoesNotBlockCallers(t *testing.T) {
+func TestHangingWitnessStoreDoesNotBlockCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &deaf{shut: make(chan struct{})}
 		v := New(d)

@@ -10,7 +10,7 @@ import (
 // This file is the only place that describes each kind of command to the rest of a cell: who may
 // send it, whether it can grow the state, which cached entries it may change, and which feature
 // level it needs. A new kind needs a row in the table, an encoding, and its execution in
-// internal/state. TestEveryCommandKindHasCompleteRow reports what is missing.
+// internal/state. TestEveryCommandKindDefinesAllProperties reports what is missing.
 //
 // A new form of a command must be a new kind, not a flag. A member that was downgraded treats an
 // unknown flag as corruption, but an unknown kind as the work of a newer release.

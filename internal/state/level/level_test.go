@@ -74,7 +74,7 @@ func TestUndecodableCommandIsNewerOrCorrupt(t *testing.T) {
 
 // The command that tests use to simulate a future release must always require a higher feature
 // level than this release supports.
-func TestProbeLevelExceedsRelease(t *testing.T) {
+func TestSimulatedFutureCommandNeedsHigherFeatureLevel(t *testing.T) {
 	if command.ProbeLevel <= Release {
 		t.Errorf("the probe is of level %d, this release has %d", command.ProbeLevel, Release)
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // A watch receives exactly the events for its path, or ErrLagged if some were lost.
-func TestWatchHubModel(t *testing.T) {
+func TestWatchGetsExactlyItsEventsOrErrLagged(t *testing.T) {
 	// Each run mixes random watches, leader changes and snapshots, and compares what the watches
 	// return with a full list of events.
 	for seed := range uint64(200) {
