@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // ward is a cell of chubby processes that share one configuration, with a shell to run the commands
@@ -164,6 +166,7 @@ func commandsIn(text string) (list []string) {
 // After a member restarts with an empty disk, an operator can replace it by running the command
 // that chubby status suggests.
 func TestSuggestedCommandsReplaceLostMember(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	w := newWard(t, "web-0", "web-1", "web-2")
 	w.start("web-0", "web-1", "web-2")
 	w.sees("3 of 3 voters answer, one may fail")

@@ -16,6 +16,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // TestStoreTwoNames opens a directory whose log.db another store has open under another name.
@@ -55,6 +56,7 @@ func TestStoreTwoNames(t *testing.T) {
 // do when a disk cannot be read. The process lives, the store has failed, and close returns and
 // lets go of the directory.
 func TestStoreFileShrinks(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows lets nobody cut a file that is mapped")
 	}
