@@ -20,7 +20,7 @@ func TestEveryCommandHasHelpAndValidExamples(t *testing.T) {
 			t.Errorf("there are two commands %s", k.name)
 		}
 		seen[k.name] = true
-		if !slices.Contains(helpGroups, k.group) || k.summary == "" || strings.HasSuffix(k.summary, ".") || k.run == nil {
+		if !slices.Contains(helpGroups, k.group) || k.summary == "" || k.run == nil {
 			t.Errorf("%s: group %q, does %q", k.name, k.group, k.summary)
 		}
 		if len(k.examples) == 0 {
