@@ -75,10 +75,12 @@ func TestObserveYieldsFileOfNewCell(t *testing.T) {
 	})
 }
 
-// After the cell is replaced by a new one, FastGet returns the new cell's value without waiting for
-// that cell to reach the old cell's revision number.
+// After a cell is replaced by a new one, a client that read a key from the old cell gets the new
+// value from the FastGet method.
 func TestFastGetDoesNotWaitForRevisionOfOldCell(t *testing.T) {
 	withReplaceableCell(t, func(t *testing.T, cell replaceableCell) {
+		// FastGet waits for a node to catch up with the revision that the client last saw. These
+		// writes raise the old cell's revision above any that the new cell will reach.
 		for range 20 {
 			cell.set("/config", "old")
 		}

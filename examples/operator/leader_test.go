@@ -31,8 +31,8 @@ func waitFor(t *testing.T, what string, done func() bool) {
 	}
 }
 
-// The example operator elects the replica in the preferred zone, and after each switchover the new
-// leader reconciles objects.
+// The example Kubernetes operator keeps reconciling objects when the leadership is moved repeatedly
+// from one replica to another.
 func TestOperatorSurvivesRepeatedSwitchovers(t *testing.T) {
 	ctrl.SetLogger(logr.Discard())
 	cluster := startAPIServer(t)

@@ -75,7 +75,8 @@ func TestOrderNumbersHaveNoGapAcrossFailover(t *testing.T) {
 	}
 }
 
-// The example program serves an order as a single-node cell, and shuts down cleanly.
+// The program in examples/orders, run as a single node, responds to an HTTP request and then shuts
+// down cleanly.
 func TestRunServesOrdersAsSingleNode(t *testing.T) {
 	l, free := listen(t), listen(t)
 	peers := map[string]string{"a": free.Addr().String()}

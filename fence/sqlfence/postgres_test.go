@@ -138,11 +138,12 @@ func TestOnlyOneGoroutinePerGuardWaitsForRowLock(t *testing.T) {
 	})
 }
 
-// If PostgreSQL rejects the setting client_connection_check_interval, a Guard works without it and
-// tries it again only after a pause.
+// Package sqlfence still runs transactions on a PostgreSQL server that rejects the optional setting
+// for detecting disconnected clients.
 func TestGuardWorksIfPostgresRejectsConnectionCheckSetting(t *testing.T) {
 	forDoAndCheck(t, func(t *testing.T, server *fakePostgres, _ *Guard, fenced fencedCall) {
 		server.refusesCheck = true
+		// After a rejection, client_connection_check_interval is sent again only after a pause.
 		for want := int64(1); want <= 2; want++ {
 			for range 3 {
 				if err := fenced(t.Context(), func(*sql.Tx) error { return nil }); err != nil {

@@ -15,7 +15,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// The health report contains no control characters, whatever the members respond.
+// The health report that the chubby status command prints contains only printable text, even if
+// nodes send names that contain terminal escape codes.
 func TestReportIsPrintableForAnyResponses(t *testing.T) {
 	const seed = 1
 	rnd := rand.New(rand.NewPCG(seed, 0))

@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// If the health check cannot reach one of three voters but the Raft leader still can, the health
-// report says that one member may fail.
+// The chubby status command reports that a three-node cell tolerates one failure if the Raft leader
+// reaches every node, even when the command reaches only two.
 func TestReportUsesRaftLeadersCountOfTolerableFailures(t *testing.T) {
 	// The report must repeat the Raft leader's own count of tolerable failures, also if that is 0.
 	for tolerated, want := range []string{"none may fail", "one may fail"} {
@@ -23,10 +23,11 @@ func TestReportUsesRaftLeadersCountOfTolerableFailures(t *testing.T) {
 	}
 }
 
-// Just after the Raft leader crashes, while its followers have not noticed yet, the health report
-// must not claim that another member may fail.
+// Just after the Raft leader of a three-node cell crashes, the chubby status command must not claim
+// that the cell can survive another failure.
 func TestReportCountsJustCrashedRaftLeaderAsFailed(t *testing.T) {
 	f := healthy(3)
+	// The followers have not noticed the crash yet.
 	f.answers[0] = chubby.Probed{Addr: f.answers[0].Addr, Err: syscall.ECONNREFUSED}
 	if got := Judge(f.answers, f.view).Summary; strings.HasSuffix(got, ", one may fail") {
 		t.Errorf("the summary is %q", got)

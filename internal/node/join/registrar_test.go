@@ -411,8 +411,8 @@ func TestMemberAsksLeaderOnlyWhenNeeded(t *testing.T) {
 	})
 }
 
-// A node that is missing from the member list in its own Raft log stays in the cell until the Raft
-// leader confirms that it was removed.
+// A node considers itself removed from the cell only when the Raft leader says so, even if the
+// node's own copy of the member list omits the node.
 func TestNodeLeavesOnlyWhenLeaderSaysRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, lead := inCell(t, new(testNetwork), raft.Voter, false)
