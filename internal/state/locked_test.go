@@ -10,8 +10,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// A listing of the locks below a path is sorted and can resume at any point, even for random names
-// that sort awkwardly.
+// Listing the locks under a path, one page at a time, returns every lock exactly once and in sorted
+// order.
 func TestLockedListsLocksInPathOrder(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	m := NewMachine(New("c", 1))

@@ -112,9 +112,10 @@ func TestFollowerMayVoteOnceLeaderGivesUpLatestReadLease(t *testing.T) {
 	}
 }
 
-// A follower's promise not to vote lasts longer than the Raft leader's lease for local reads, even
-// if their clocks drift by 1%, but less than the heartbeat timeout.
+// Followers delay elections while the Raft leader may serve reads from its own memory. The delay is
+// long enough even if clocks run 1% fast or slow.
 func TestPromiseOutlastsLeaseDespiteDrift(t *testing.T) {
+	// The delay must also stay below the heartbeat timeout, or it would slow down failover.
 	for _, heartbeat := range []time.Duration{20 * time.Millisecond, 50 * time.Millisecond, 200 * time.Millisecond, time.Minute} {
 		lease := Lease(heartbeat)
 		slow, fast := float64(lease)/0.99, float64(Time(lease))/1.01

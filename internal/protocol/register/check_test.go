@@ -70,9 +70,10 @@ func (s *store) Swap(_ context.Context, version string, value []byte) error {
 
 var errDown, errThrottled = errors.New("down"), errors.New("too many requests")
 
-// The safety check of a witness store returns ErrUnsafe if the store's compare-and-swap is not
-// atomic, and accepts a correct store that is merely slow.
+// An external store, such as S3, is refused as the tiebreaker of a two-node cell if its
+// compare-and-swap is not atomic.
 func TestStoreCheckDetectsNonAtomicCompareAndSwap(t *testing.T) {
+	// A correct store that is merely slow must be accepted.
 	for name, c := range map[string]struct {
 		store *store
 		want  error
@@ -105,8 +106,8 @@ func TestStoreCheckDetectsNonAtomicCompareAndSwap(t *testing.T) {
 	}
 }
 
-// If another node writes to the witness store while this node is testing the store's
-// compare-and-swap, the test returns ErrOverwritten and does not overwrite the other node's data.
+// A node makes trial writes to an external store, such as S3, before relying on the store. These
+// writes do not overwrite what another node writes meanwhile.
 func TestStoreCheckKeepsValueWrittenByAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, n := new(store), 0
@@ -122,8 +123,8 @@ func TestStoreCheckKeepsValueWrittenByAnotherNode(t *testing.T) {
 	})
 }
 
-// To test whether a store rejects a write with the wrong version, the safety check derives a
-// version string that looks valid but differs from the real version.
+// A node checks that a store such as S3 rejects conditional writes with a wrong ETag. The ETag that
+// the node makes up looks like the real ETag, but differs.
 func TestWrongVersionDiffersButLooksValid(t *testing.T) {
 	for v, want := range map[string]string{"7": "1", "11": "12", `"d41d8f"`: `"d41d81"`, "-": "-1"} {
 		if got := wrongVersion(v); got != want {

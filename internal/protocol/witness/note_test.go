@@ -40,9 +40,10 @@ func vote(t *testing.T, v *Voter, id, self raft.ServerID, term uint64, last Posi
 	return ok
 }
 
-// The witness votes for a node that it has no record of only if that node's log provably contains
-// all committed entries.
+// A newly added node gets the tiebreaking vote of a two-node cell only if its Raft log is known to
+// contain every committed entry.
 func TestWitnessVotesForUnknownNodeOnlyIfLogIsComplete(t *testing.T) {
+	// The witness casts the tiebreaking vote. Its record lists nodes a and b, but not c.
 	const c = raft.ServerID("c.1")
 	r, id, va, _ := found(t)
 	claim(t, va, id, a, 2, true, true)
@@ -84,8 +85,8 @@ func TestWitnessRefusesRolledBackDisk(t *testing.T) {
 	}
 }
 
-// In a two-node cell, the witness stops letting a node lead alone once a second process with the
-// same node ID has won the witness's vote.
+// If a node is accidentally cloned and the clone wins the tiebreaking vote of a two-node cell, the
+// original node loses that vote.
 func TestCloneStopsOriginalFromRunningAlone(t *testing.T) {
 	for _, term := range []uint64{2, 3} {
 		r, id, va, _ := found(t)
@@ -130,8 +131,8 @@ func TestOnlyNewerDisklessCellMayTakeOverWitnessStore(t *testing.T) {
 	}
 }
 
-// Whatever bytes the witness store contains, parsing them never panics, and invalid data yields an
-// empty record instead of a partly filled one.
+// A two-node cell keeps its tiebreaking vote as JSON in an external store. The parser of that JSON
+// never returns a partial result for invalid input.
 func FuzzParseNote(f *testing.F) {
 	f.Add([]byte(`{"Cell":"c","Witness":"witness/W","Term":2,"Holders":["a.1","b.1"],"Writes":3,"Acked":{"Term":2,"Index":9}}`))
 	f.Add([]byte(`{"Holders":["a.1"],"Term":"two"}`))

@@ -2,8 +2,8 @@ package witness
 
 import "testing"
 
-// The witness votes for at most one node per Raft term, and never for a node that may lack
-// committed entries.
+// In each Raft term, the tiebreaking vote of a two-node cell goes to at most one node, which must
+// have every committed entry.
 func TestWitnessVotesOncePerTermAndOnlyForUpToDateNode(t *testing.T) {
 	for _, c := range []struct {
 		name           string
@@ -72,9 +72,10 @@ func TestWitnessAcksEntryOnlyIfReplicatedOrLeaderIsAlone(t *testing.T) {
 	}
 }
 
-// In a two-node cell, the Raft leader remembers which entries it committed while the follower was
-// down, and does not consider the follower caught up without them, even after a second outage.
+// A follower that goes down twice in one Raft term does not count as caught up while it still lacks
+// entries from the first outage.
 func TestFollowerMustCatchUpOnAllOutagesOfTheTerm(t *testing.T) {
+	// During the first outage, the Raft leader commits up to index 9 with the witness's vote.
 	var g Grant
 	g.Begin("witness/1", 5)
 	g.Acknowledges("witness/1", 5, 9, 0)

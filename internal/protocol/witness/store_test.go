@@ -36,9 +36,10 @@ func (r *delayedSlot) Swap(ctx context.Context, version string, value []byte) er
 	return r.slot.Swap(ctx, version, value)
 }
 
-// After slow reads from the witness store, a node allows the store more time to respond, so that
-// its first write to the store in a failover does not time out.
+// Once a node has seen that an external store such as S3 is slow to read, the node waits longer for
+// writes too, instead of timing out.
 func TestFirstWitnessWriteSucceedsAfterSlowReads(t *testing.T) {
+	// The first write matters, because a failover waits for that write.
 	for _, takes := range []time.Duration{3 * time.Second, 9 * time.Second} {
 		t.Run(takes.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -38,8 +38,8 @@ func TestNodeRefusesStateOfHigherLevel(t *testing.T) {
 	}
 }
 
-// Apply executes commands up to the node's feature level, and refuses newer commands with ErrNewer
-// without changing the state.
+// A node refuses to apply a Raft log entry that needs a newer release of chubby, and leaves its
+// data unchanged.
 func TestApplyRefusesCommandOfHigherLevel(t *testing.T) {
 	for _, kind := range []command.Kind{command.KindBarrier, command.KindClearLeftovers, command.KindProbe} {
 		raw := command.Append(nil, &command.Command{Kind: kind})
@@ -57,8 +57,8 @@ func TestApplyRefusesCommandOfHigherLevel(t *testing.T) {
 	}
 }
 
-// Apply returns ErrNewer for an unknown command kind or version and ErrCorrupt for damaged bytes,
-// because the fixes differ.
+// When a node cannot decode a Raft log entry, the error says whether the entry is corrupt or comes
+// from a newer release.
 func TestUndecodableCommandIsNewerOrCorrupt(t *testing.T) {
 	m := state.NewMachine(state.New("c", 1))
 	for _, tt := range []struct {
@@ -72,8 +72,8 @@ func TestUndecodableCommandIsNewerOrCorrupt(t *testing.T) {
 	}
 }
 
-// The command that tests use to simulate a future release must always require a higher feature
-// level than this release supports.
+// The fake Raft log entry with which tests imitate a future release of chubby is still too new for
+// the current release to apply.
 func TestSimulatedFutureCommandNeedsHigherFeatureLevel(t *testing.T) {
 	if command.ProbeLevel <= Release {
 		t.Errorf("the probe is of level %d, this release has %d", command.ProbeLevel, Release)
