@@ -200,8 +200,8 @@ func TestSuggestedRestartRestoresQuorum(t *testing.T) {
 	}
 }
 
-// After two of three members are lost with their disks, the commands that doctor and recover
-// suggest rebuild a three-member cell from the survivor.
+// An operator who loses two of three nodes and their disks can rebuild the cell by following the
+// advice that the command-line tool prints.
 func TestSuggestedCommandsRecoverFromQuorumLoss(t *testing.T) {
 	w := newWard(t, "web-0", "web-1", "web-2")
 	w.start("web-0", "web-1", "web-2")

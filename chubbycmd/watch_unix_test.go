@@ -51,8 +51,8 @@ func TestStoppingWatchStopsItsProgram(t *testing.T) {
 	}
 }
 
-// When chubby watch has missed events, it catches up by printing the keys deleted meanwhile,
-// without repeating earlier output.
+// The "chubby watch" command still reports that a key was deleted, even if the command had fallen
+// far behind when the deletion happened.
 func TestLaggedWatchReportsDeletions(t *testing.T) {
 	bare(t)
 	addr := cell(t)

@@ -84,8 +84,8 @@ func TestLeaderChangeNeverSilentlyTruncatesResponse(t *testing.T) {
 	}
 }
 
-// An HTTP client gets an error when its streamed response is aborted, even if the server's
-// middleware recovers all panics.
+// If the application leader resigns in the middle of an HTTP response, the client gets an error
+// instead of a response that looks complete.
 func TestAbortedResponseFailsBehindRecoveryMiddleware(t *testing.T) {
 	node, err := chubby.Open(chubby.Options{})
 	if err != nil {
@@ -101,6 +101,7 @@ func TestAbortedResponseFailsBehindRecoveryMiddleware(t *testing.T) {
 			}))
 			defer h.Close()
 			server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				// Like common middleware, recover all panics, including http.ErrAbortHandler.
 				defer func() { _ = recover() }()
 				h.ServeHTTP(w, r)
 			}))

@@ -114,8 +114,8 @@ func (c freezingConn) Read(p []byte) (int, error) {
 	}
 }
 
-// The server closes the connection after an interrupted request body, so that the rest of the body
-// is not read as the next request.
+// If the application leader resigns while an HTTP client is still uploading a request body, the
+// client's connection is closed.
 func TestInterruptedRequestBodyClosesConnection(t *testing.T) {
 	node := openNode(t)
 	for _, answersFirst := range []bool{false, true} {
@@ -133,6 +133,7 @@ func TestInterruptedRequestBodyClosesConnection(t *testing.T) {
 		conn, answer := leader.send(t, "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n")
 		await(t, runs, "next")
 		leader.stop()
+		// If the connection stayed open, the rest of the body would be read as the next request.
 		conn.SetReadDeadline(time.Now().Add(30 * time.Second))
 		if _, err := io.ReadAll(answer); err != nil {
 			t.Errorf("answers first: %v: the connection is not closed: %v", answersFirst, err)

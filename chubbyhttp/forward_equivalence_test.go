@@ -21,8 +21,8 @@ var (
 	sameRequests = flag.Int("same.requests", 60, "requests for each pair of protocols in TestRandomRequestsSurviveForwarding")
 )
 
-// Randomly generated requests behave the same whether they go to the leader directly or through a
-// follower.
+// A random HTTP request gets the same response whether it is sent straight to the application
+// leader or forwarded there by another replica.
 func TestRandomRequestsSurviveForwarding(t *testing.T) {
 	node := openNode(t)
 	for i, tt := range []struct {

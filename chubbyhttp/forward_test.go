@@ -23,8 +23,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// If the leader's handler panics on a forwarded GET, the follower does not send the request again,
-// although net/http normally retries a GET.
+// A replica that forwards an HTTP request to the application leader does not send the request again
+// if the leader's HTTP handler panics.
 func TestPanickingRequestRunsOnce(t *testing.T) {
 	node := openNode(t)
 	for _, tls := range []bool{false, true} {
@@ -36,6 +36,7 @@ func TestPanickingRequestRunsOnce(t *testing.T) {
 					panic("a bug in one page")
 				}
 			}}.startPair(t, node.Client)
+			// GET is the harder case, because net/http normally retries a GET.
 			for _, method := range []string{"GET", "POST"} {
 				wantPrefix(t, follower.ask(t, "GET", "/", ""), "200")
 				wantPrefix(t, follower.ask(t, method, "/bug", ""), "502")
@@ -88,7 +89,8 @@ func TestMalformedRequestGetsClientError(t *testing.T) {
 	}
 }
 
-// A follower streams the leader's response while the request body is still arriving.
+// An HTTP client can read the response while it is still uploading, even when a replica forwards
+// the request to the application leader.
 func TestForwardingIsFullDuplex(t *testing.T) {
 	node := openNode(t)
 	for _, tls := range []bool{false, true} {
@@ -122,8 +124,8 @@ func TestForwardingIsFullDuplex(t *testing.T) {
 	}
 }
 
-// The leader's handler sees the TLS certificate of a direct caller, but not the certificate of a
-// forwarding follower.
+// When a replica forwards an HTTPS request to the application leader, the application cannot
+// mistake that replica's TLS certificate for the original client's.
 func TestHandlerDoesNotSeeFollowerCertificate(t *testing.T) {
 	leader, follower := site{tls: true, next: func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, len(r.TLS.PeerCertificates))
@@ -154,7 +156,8 @@ func TestFollowerForwardsConnectionUpgradeToHTTPSLeader(t *testing.T) {
 	wantPrefix(t, line, "early")
 }
 
-// A follower with an ordinary http.Transport can forward to an HTTPS leader.
+// A replica can forward HTTPS requests to the application leader using an http.Transport in which
+// only the trusted CAs are configured.
 func TestOrdinaryTransportForwardsToHTTPSLeader(t *testing.T) {
 	leader, follower := site{tls: true, next: echoBody}.startPair(t, openNode(t).Client)
 	plain := new(http.Transport)
@@ -164,8 +167,8 @@ func TestOrdinaryTransportForwardsToHTTPSLeader(t *testing.T) {
 	wantPrefix(t, follower.ask(t, "POST", "/", "x"), "200 x")
 }
 
-// A follower that forwards through an HTTP proxy asks the proxy for the leader's address, not for
-// the request's Host.
+// A replica can forward an HTTP request to the application leader through a proxy, even if the
+// request's Host header names a different server.
 func TestForwardingThroughProxyTargetsLeader(t *testing.T) {
 	node := openNode(t)
 	for _, custom := range []bool{false, true} {
@@ -278,7 +281,8 @@ func (w gzipWriter) WriteHeader(code int) {
 	w.ResponseWriter.WriteHeader(code)
 }
 
-// A forwarded response is compressed only once when both replicas use gzip middleware.
+// When one replica forwards an HTTP request to another and both use gzip middleware, the response
+// is compressed only once.
 func TestForwardedResponseIsCompressedOnce(t *testing.T) {
 	compress := func(h http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -295,8 +299,8 @@ func TestForwardedResponseIsCompressedOnce(t *testing.T) {
 	wantPrefix(t, follower.ask(t, "POST", "/", "order"), "200 order")
 }
 
-// If the leader publishes a wildcard address such as [::]:80, a follower forwards requests to the
-// host of the leader's chubby node.
+// Replicas forward HTTP requests to the address that the application leader announces. Forwarding
+// works even if that address names no specific host, as in ":80".
 func TestWildcardAddressUsesHostOfLeaderNode(t *testing.T) {
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -334,10 +338,11 @@ func (listening) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", addr)
 }
 
-// A remote client that wins the election with a wildcard address such as [::]:80 logs advice to
-// publish an address that followers can reach.
+// Replicas forward HTTP requests to the address that the application leader announces. If they
+// cannot work out a host for an address like "[::]:80", the log explains the fix.
 func TestRemoteLeaderWithWildcardAddressIsWarned(t *testing.T) {
 	inService(t, echoBody, func(t *testing.T, s *service) {
+		// A remote client has no node whose host could replace the wildcard.
 		client := s.cell.Dial()
 		h := ToLeader(client, orders, nil)
 		h.Logger = slog.New(slog.NewTextHandler(s.log, nil))

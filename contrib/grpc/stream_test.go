@@ -136,13 +136,14 @@ func say(s grpc.ClientStream, text string) error {
 	return s.RecvMsg(new(message))
 }
 
-// A gRPC leader can hand over to the next leader within seconds, even if clients keep streams open
-// that are idle or that they have stopped reading.
+// The application leader can hand over to another replica within seconds, even while clients keep
+// gRPC streams open.
 func TestOpenStreamsDoNotBlockLeaderChange(t *testing.T) {
 	inChat(t, func(t *testing.T, c *chat) {
 		resign := c.elect(0, orders)
 		conn := c.dial("chubby-leader://" + orders)
 		for round := 1; round <= 3; round++ {
+			// One stream stays idle, and the client stops reading the other.
 			idle, paused := c.open(conn), c.open(conn)
 			if err := say(idle, "hello"); err != nil {
 				t.Fatal(err)
@@ -165,8 +166,8 @@ func TestOpenStreamsDoNotBlockLeaderChange(t *testing.T) {
 	})
 }
 
-// A stream fails when its leader is partitioned from the cell, whether or not the client can still
-// reach that leader.
+// A client's gRPC stream to the application leader fails when a network partition causes another
+// replica to take over as leader.
 func TestStreamEndsWithItsLeader(t *testing.T) {
 	for silent, target := range map[bool]string{false: "passthrough:///r0:80", true: "chubby-leader://" + orders} {
 		inChat(t, func(t *testing.T, c *chat) {
@@ -175,6 +176,7 @@ func TestStreamEndsWithItsLeader(t *testing.T) {
 			if err := say(s, "hello"); err != nil {
 				t.Fatal(err)
 			}
+			// The stream must fail whether or not the client can still reach the old leader.
 			if silent {
 				c.net.Partition([]string{"client", "r1", "r2"}, []string{"r0"})
 			}

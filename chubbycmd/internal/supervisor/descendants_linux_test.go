@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// The supervisor keeps track of a program's descendants across scans of /proc, even after their
-// parents have exited.
+// When the "chubby lock" command runs a program, it keeps track of the subprocesses that the
+// program starts, even after they become orphans.
 func TestDescendantsAreTrackedAcrossProcScans(t *testing.T) {
 	const guard, own = 1, 1
 	// Each entry of a process table is {parent ID, process ID, Unix session ID}.
@@ -102,8 +102,8 @@ func TestDescendantsAreTrackedAcrossProcScans(t *testing.T) {
 	}
 }
 
-// When a job that runs under su is stopped, the supervisor waits for all of the job's children
-// before it reports the exit.
+// The "chubby lock" command runs a program while holding a lock. When the program is stopped, the
+// command waits even for subprocesses that were started through su.
 func TestStopWaitsForAllProcessesUnderSu(t *testing.T) {
 	t.Parallel()
 	// The job prints the process IDs of su and of itself. Its background child ignores SIGTERM,
@@ -146,7 +146,8 @@ func underSu(script string) string {
 	return fmt.Sprintf(`exec '%s' su sh -c '%s'`, os.Args[0], strings.ReplaceAll(script, `'`, `'\''`))
 }
 
-// The supervisor kills a job that ignores SIGTERM, even if su runs the job in a separate session.
+// If the "chubby lock" command dies while running a script, the script's subprocesses are killed,
+// even those that were started through su and ignore SIGTERM.
 func TestJobUnderSuIgnoringSIGTERMIsKilled(t *testing.T) {
 	t.Parallel()
 	holder, lines := begin(t, second/10, underSu(`trap '' TERM; `+child+` wait; sleep 1000`))
@@ -155,8 +156,8 @@ func TestJobUnderSuIgnoringSIGTERMIsKilled(t *testing.T) {
 	wantEnd(t, lines)
 }
 
-// The supervisor neither stops nor waits for a daemon that the program started, whether the program
-// exits or is stopped.
+// If the "chubby lock" command runs a script that starts a daemon, the daemon keeps running after
+// the command has exited.
 func TestDaemonOutlivesProgram(t *testing.T) {
 	t.Parallel()
 	for then, code := range map[string]int{`exit 5`: 5, `exec sleep 1000`: 128 + 15} {

@@ -38,8 +38,8 @@ func TestGroupListenerReportsSignals(t *testing.T) {
 	}
 }
 
-// If a program's process group has just received a signal directly, the supervisor does not forward
-// a second copy.
+// The "chubby lock" command passes signals on to the program that it runs, unless the program's
+// process group has just received the same signal.
 func TestSignalIsNotForwardedToAlreadySignalledGroup(t *testing.T) {
 	const s, start = syscall.SIGHUP, time.Hour
 	for name, c := range map[string]struct {

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// A supervised program gets a signal exactly once, even if the signal is also sent to the chubby
-// processes that supervise it.
+// When systemd sends SIGTERM both to the "chubby lock" command and to the program that the command
+// runs, the program gets the signal only once.
 func TestRelayDeliversEachSignalOnce(t *testing.T) {
 	const ms = time.Millisecond
 	type event struct {
