@@ -70,9 +70,10 @@ func TestElectorFailsOverOnCloseAndCrash(t *testing.T) {
 	})
 }
 
-// An Elector whose path is below a file reports that error through IsLeader, and retries with
-// backoff until the file is deleted.
+// A recipes.Elector, which runs for application leader in the background, keeps retrying after the
+// cell rejects its request, and leads once the cause is fixed.
 func TestElectorRetriesRefusedCampaign(t *testing.T) {
+	// The cell rejects the path /jobs/leader while /jobs is a file instead of a directory.
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Leader().Client
 		_, err := c.Set(within(t, time.Minute), "/jobs", nil)

@@ -173,7 +173,8 @@ func TestLockerRunRecordsOnlySuccessfulRuns(t *testing.T) {
 	})
 }
 
-// Locker.Run does not record a job that panics, so the job can run again.
+// Locker.Run, which normally runs a job only once across all replicas, allows another attempt after
+// the job panics.
 func TestLockerRunAllowsRetryAfterPanic(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		jobs, err := recipes.NewLocker[*chubby.Lock](cell.Leader().Client, "/jobs", time.Hour)

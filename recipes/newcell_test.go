@@ -43,9 +43,11 @@ func replaceCell(t *testing.T, cell *chubbytest.Cell) {
 	waitReady(t, cell)
 }
 
-// After the cell is replaced by a new one, Group.Watch reports a member's new address, even if the
-// member's entry has the same revision number as before.
+// A client that uses recipes.Group for service discovery sees a server's new address after the cell
+// loses all data and bootstraps again.
 func TestGroupWatchYieldsMemberOfNewCell(t *testing.T) {
+	// Revisions start over in the new cell, so the new address has the same revision as the old
+	// one.
 	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {
 		join(t, group(t, cell.Node(0)), "a", "old")
 		remote, err := recipes.NewGroup(cell.Dial(), "/svc/web")
@@ -81,8 +83,8 @@ func TestStaleGroupMemberCannotOverwriteMemberOfNewCell(t *testing.T) {
 	})
 }
 
-// Once a job has succeeded in a new cell, Locker.Run does not repeat the job, even if an attempt
-// that began in the previous cell fails afterwards.
+// A run-once job (Locker.Run) that has succeeded is not repeated when an older attempt, still
+// running from before the cell lost its data, finally fails.
 func TestFailedJobOfOldCellDoesNotCauseRerunInNewCell(t *testing.T) {
 	// A failed run deletes its record of the run, so that the job can be retried. It must not
 	// delete the record that the successful run wrote at the same path in the new cell.
@@ -110,9 +112,10 @@ func TestFailedJobOfOldCellDoesNotCauseRerunInNewCell(t *testing.T) {
 	})
 }
 
-// If the cell is replaced while a process waits to leave a barrier, Leave returns ErrUncertain,
-// even if the same barrier completes in the new cell.
+// A process that waits at a barrier for other processes to finish their work gets ErrUncertain if
+// the cell loses all data meanwhile.
 func TestBarrierLeaveIsUncertainAfterCellIsReplaced(t *testing.T) {
+	// Other parties complete the same barrier in the new cell, which must not count as success.
 	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {
 		enterTwo := func(c *chubby.Client) (p, q *recipes.Party) {
 			b, err := recipes.NewDoubleBarrier(c, "/svc/stage", 2)

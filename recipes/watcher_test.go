@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/recipes"
 )
 
-// Of three Watchers on the same path, the one that calls Update gets no callback, and the other two
-// get one callback per call.
+// When a process announces a change through recipes.Watcher, every other listening process is
+// notified once, and the sender is not notified.
 func TestWatcherUpdateNotifiesOtherWatchers(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
@@ -52,9 +52,10 @@ func TestWatcherUpdateNotifiesOtherWatchers(t *testing.T) {
 	wantErr(t, err, chubby.ErrBadOptions)
 }
 
-// While the cell has no quorum, Watcher.Update, which announces a change to other processes,
-// returns an error quickly and delivers the announcement once the quorum is back.
+// When a process fails to notify other processes of a change because the cell is down,
+// recipes.Watcher resends the notification in the background until the cell recovers.
 func TestWatcherUpdateIsDeliveredAfterOutage(t *testing.T) {
+	// Update itself must not wait for the cell: it returns ErrUncertain quickly.
 	if testing.Short() {
 		t.Skip("slow")
 	}

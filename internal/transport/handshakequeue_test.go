@@ -7,9 +7,11 @@ import (
 	"testing/synctest"
 )
 
-// A node starts the handshakes of incoming connections in arrival order, except that cell members
-// skip the queue and no host may take every slot.
+// When too many clients connect to a node at once, the node lets the waiting connections in on a
+// first-come, first-served basis.
 func TestHandshakesRunInArrivalOrder(t *testing.T) {
+	// The queue limits concurrent handshakes. There are two exceptions to the order: cell members
+	// skip the queue, and no single host may take every slot.
 	for name, c := range map[string]struct {
 		come  string // the hosts that connect, in order; m is a member's host
 		leave string // the hosts that then release a slot, in order

@@ -12,9 +12,10 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A node neither requests nor casts a Raft vote until its promise to the old leader expires,
-// because that leader serves local reads meanwhile.
+// Followers let the Raft leader serve reads on its own by promising not to vote for a short time. A
+// node delays voting until that time is over.
 func TestVotesWaitForReadLeases(t *testing.T) {
+	// The promise also keeps a node from requesting votes.
 	synctest.Test(t, func(t *testing.T) {
 		net, clock := memnet.New(), clock.Time()
 		theirs, ours := readlease.New(clock), readlease.New(clock)

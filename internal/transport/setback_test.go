@@ -41,9 +41,11 @@ type raftInTerm struct {
 
 func (r *raftInTerm) CurrentTerm() uint64 { return r.term }
 
-// A re-elected Raft leader does not require a follower to still have uncommitted entries that the
-// follower acknowledged in an earlier term, because another leader may have replaced them.
+// The Raft leader does not accuse a follower of losing data when the missing log entries are
+// uncommitted ones from an earlier term.
 func TestRollbackCheckIgnoresUncommittedEntriesOfOldTerms(t *testing.T) {
+	// Another leader may have replaced uncommitted entries, even those that the follower
+	// acknowledged.
 	// The follower must still have the committed entries. Otherwise its disk was rolled back.
 	p, r := &peer{t: new(Transport)}, &raftInTerm{term: 3}
 	var view raftView = r

@@ -31,8 +31,9 @@ func TestFleetReplacesCrashingLeader(t *testing.T) {
 	runCrashLoop(t, "crash loop", false)
 }
 
-// When the application leader crashes, a healthy standby takes over, even if the crashed process is
-// back while LockDelay still keeps the election's lock unavailable.
+// A healthy replica takes over from a crashed application leader, even if the crashed process
+// restarts quickly and tries to lead again.
 func TestFleetReplacesCrashingLeaderWithLockDelay(t *testing.T) {
+	// The crashed process is back while LockDelay still keeps the election's lock from everybody.
 	runCrashLoop(t, "crash loop with lock-delay", true)
 }
