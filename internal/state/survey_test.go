@@ -98,8 +98,9 @@ func TestLockOverviewShowsOnlyPublicLocks(t *testing.T) {
 	}
 }
 
-// BenchmarkSurvey measures building the overview of 100,000 locks, with and without a search text.
+// BenchmarkSurvey measures how long it takes to search 100,000 locks by path or holder name.
 func BenchmarkSurvey(b *testing.B) {
+	// The empty search matches every lock.
 	m := crowd(b, 100_000)
 	root, _ := m.Publish()
 	for _, search := range []string{"", "s3"} {

@@ -6,9 +6,10 @@ import (
 	"testing"
 )
 
-// The store remembers across a restart which client sessions have been closed, until the cell is
-// recovered or restored.
+// A node's data directory keeps the list of sessions that the node closed, for use after a restart.
 func TestEndedSessionsSurviveRestart(t *testing.T) {
+	// The list is valid for one epoch. BeginEpoch, which runs when a cell is recovered or restored,
+	// discards the list.
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
 		again := func(want ...uint64) {

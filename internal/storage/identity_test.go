@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// Open accepts an identity record with a field from a later release, so that a downgrade works.
+// After a downgrade, a node still opens its data directory, even if the newer release added a field
+// to the node's saved metadata.
 func TestIdentityWithUnknownFieldOpens(t *testing.T) {
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)

@@ -136,8 +136,7 @@ func TestDamagedEntryBelowSnapshotIsDropped(t *testing.T) {
 	})
 }
 
-// A killed node refuses to start without Recover if damage to its write-ahead journal may have lost
-// log entries.
+// A crashed node refuses to start if a damaged or missing file may have cost it Raft log entries.
 func TestOpenRefusesJournalLossThatMayLoseEntries(t *testing.T) {
 	header := func(path string) error {
 		b, err := os.ReadFile(path)

@@ -26,9 +26,11 @@ func (f crowdedFile) readChunk(id string, number uint64) ([]byte, error) {
 	return f.snapFile.readChunk(id, number)
 }
 
-// When the process runs out of file descriptors, reading a snapshot waits for a limited time
-// instead of stopping the store.
+// Reading a Raft snapshot from disk still succeeds if the process runs out of file descriptors for
+// a minute.
 func TestSnapshotReadWaitsForFileDescriptor(t *testing.T) {
+	// The read gives up after shortageTimeout, or when the node stops. The store must remain usable
+	// in every case.
 	for name, c := range map[string]struct {
 		lasts, stops, waits time.Duration
 		want                error

@@ -31,10 +31,12 @@ func TestCrashedCacheDoesNotBlockWriteAcrossElections(t *testing.T) {
 	}, withoutLog)
 }
 
-// A new Raft leader waits for the rest of an unreachable client's cache lease before it completes a
-// write, so the client never reads the overwritten value.
+// A disconnected client stops serving a key's old value from its cache before a write to that key
+// completes, even after the Raft leader changes.
 func TestLeaderChangeLeavesNoStaleCache(t *testing.T) {
 	t.Parallel()
+	// A client may use its cache only until its cache lease expires. The new Raft leader must delay
+	// the write until then.
 	for _, silence := range []time.Duration{0, 400 * time.Millisecond, 900 * time.Millisecond, 1300 * time.Millisecond} {
 		for terms := 1; terms <= 2; terms++ {
 			inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

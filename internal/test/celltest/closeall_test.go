@@ -27,8 +27,8 @@ func wantFree(t *testing.T, cell *chubbytest.Cell, i int, path string) {
 	}
 }
 
-// When all members shut down at the same moment, their locks are released, so other members can
-// take the locks after a restart.
+// If all nodes shut down cleanly at the same moment, the locks that they held are free as soon as
+// the cell restarts.
 func TestClosingAllMembersAtOnceReleasesLocks(t *testing.T) {
 	t.Parallel()
 	for holder := range 3 {
@@ -76,9 +76,10 @@ func TestCloseWithoutQuorumFreesLockAfterRestart(t *testing.T) {
 	})
 }
 
-// Close on a single follower returns immediately, although other members have open sessions.
+// A Raft follower shuts down without delay while the rest of the cell keeps running.
 func TestClosingOneMemberDoesNotWaitForOthers(t *testing.T) {
 	t.Parallel()
+	// Close must not wait for the other members to close their sessions.
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		for i := range 3 {
 			mustSet(t, cell.Node(i), "/x", "1") // the write opens the node's default session

@@ -203,8 +203,8 @@ func TestClientsReconnectToOneMemberFirst(t *testing.T) {
 	})
 }
 
-// A remote client that has reconnected to only one member dials the other members as soon as that
-// member is unreachable, and keeps its lock.
+// When the only node that a client is connected to freezes, the client connects to another node in
+// time to keep its lock.
 func TestClientRedialsWhenItsOnlyMemberFreezes(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -332,10 +332,12 @@ func TestLockAndWatchSurviveOverloadedMember(t *testing.T) {
 	})
 }
 
-// After an overloaded member refuses a remote client's attempt to reconnect, the cell must execute
-// the client's next write instead of mistaking it for a retry of an earlier write.
+// A client's next write is not silently lost after an overloaded node refuses the client's attempt
+// to reconnect.
 func TestRefusedReconnectLosesNoWrite(t *testing.T) {
 	t.Parallel()
+	// The cell recognizes retries by their sequence number. If the client reused a number, the cell
+	// would acknowledge the new write without executing it.
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		var a, b *front
 		c := cell.DialWith(func(o *chubby.DialOptions) {

@@ -346,8 +346,8 @@ func TestParseHandleAcceptsOnlyGenuineText(t *testing.T) {
 	})
 }
 
-// Poison fails the handle's pending calls with ErrClosed, cancels its lock's context and releases
-// the lock.
+// A Handle is an open key, much like an open file. Calling its Poison method aborts all pending
+// calls on the Handle and releases any lock acquired through the Handle.
 func TestHandlePoisonCancelsCallsAndReleasesLock(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
@@ -544,8 +544,8 @@ func mustSetClient(t *testing.T, c *chubby.Client, path string) {
 	}
 }
 
-// A handle and its lock survive a crash of the Raft leader, but the handle is closed with its
-// session.
+// A program can open a key much like a file, and gets a Handle. The Handle keeps working when the
+// Raft leader, on another node, crashes.
 func TestHandleSurvivesRaftLeaderCrash(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

@@ -55,9 +55,10 @@ func TestDoneAndCloseWorkWhenDiskHangs(t *testing.T) {
 	})
 }
 
-// Close returns even if the free-space check is blocked on a hung disk that no write has detected.
+// Closing a node does not hang, even if the node's periodic check of free disk space is stuck.
 func TestCloseReturnsWhenFreeSpaceCheckHangs(t *testing.T) {
 	t.Parallel()
+	// Only the check hangs. Writes still succeed, so the node has no other sign of a hung disk.
 	synctest.Test(t, func(t *testing.T) {
 		hanging, answers := make(chan struct{}), make(chan struct{})
 		cell := chubbytest.NewCell(t, 3, func(o *chubby.Options) {
