@@ -83,8 +83,8 @@ func TestPairKeepsWitnessWhenSpareReplacesNode(t *testing.T) {
 	}
 }
 
-// When both nodes restart without the Witness option, the cell stops counting the witness's vote,
-// and survives a crash once a third node has joined.
+// An operator can remove a two-node cell's witness (an external tie-breaking vote) by restarting
+// each node without the Witness option.
 func TestWitnessLosesVoteWhenNoNodeConfiguresIt(t *testing.T) {
 	t.Parallel()
 	dropped := false
@@ -95,6 +95,7 @@ func TestWitnessLosesVoteWhenNoNodeConfiguresIt(t *testing.T) {
 			awaitReady(t, p.Node(i))
 		}
 		awaitStatus(t, p.Node(0), 5*time.Second, "the witness has no vote", func(s chubby.Status) bool { return !s.Witness.Votes })
+		// With a third node instead of the witness, the cell survives a crash again.
 		awaitReady(t, p.Node(p.Add()))
 		p.Crash(0)
 		mustSet(t, p.Node(1), "/a", "1")
@@ -105,11 +106,12 @@ func TestWitnessLosesVoteWhenNoNodeConfiguresIt(t *testing.T) {
 	})
 }
 
-// When a third node without the Witness option joins two nodes and a witness, it reports ready only
-// after the cell has revoked the witness's vote, which three nodes do not need.
+// A node that joins a two-node cell does not report ready until the cell has stopped using its
+// external tie-breaker (the witness).
 func TestWitnessLosesVoteBeforeThirdNodeIsReady(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
+		// The third node has no Witness option, so the witness's vote cannot help that node.
 		third := p.Node(p.Add(func(o *chubby.Options) { o.Witness = nil }))
 		awaitStatus(t, third, time.Minute, "the third node is ready", func(s chubby.Status) bool {
 			if s.Ready && s.Witness.Votes {
@@ -140,8 +142,8 @@ func TestThirdNodeIsUnreadyWhileLeaderRunsAlone(t *testing.T) {
 	})
 }
 
-// A third node that joins a two-node cell while the witness store refuses writes reports ready only
-// once the cell can survive a crash of the Raft leader.
+// A node that joins a two-node cell does not report ready until the cell can survive a crash of the
+// Raft leader.
 func TestThirdNodeIsUnreadyWhileWitnessIsOutdated(t *testing.T) {
 	// Because the store refuses writes, the witness cannot record that the follower has caught up
 	// after the partition, and so would not vote for the follower.
@@ -166,8 +168,8 @@ func TestThirdNodeIsUnreadyWhileWitnessIsOutdated(t *testing.T) {
 	}
 }
 
-// When both diskless replicas restart, they bootstrap a new cell that takes over the old cell's
-// witness and survives a crash.
+// After both nodes of a diskless two-node cell crash and restart, the new cell that they form can
+// reuse the old cell's external tie-breaker (the witness).
 func TestNewDisklessCellTakesOverWitness(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
@@ -183,8 +185,8 @@ func TestNewDisklessCellTakesOverWitness(t *testing.T) {
 	})
 }
 
-// A diskless cell of two nodes and a witness is fault tolerant again within 6 s of a node's
-// restart, even if that node was repeatedly partitioned before.
+// A two-node cell is slow to rely again on a follower that keeps losing its connection. That delay
+// does not apply to a new process that replaces the follower.
 func TestReplacementDoesNotInheritFlappingBackoff(t *testing.T) {
 	t.Parallel()
 	// After repeated partitions, the Raft leader waits longer before it relies on the follower

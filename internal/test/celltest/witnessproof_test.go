@@ -70,8 +70,8 @@ func wantRefused(t *testing.T, w chubby.WitnessStatus) {
 	}
 }
 
-// Once a node has seen that the witness store's compare-and-swap is not atomic, the cell refuses to
-// use that store until the node restarts.
+// A two-node cell tests an external store before using the store to break ties. A store that fails
+// the test is not tried again until the node that ran the test restarts.
 func TestNonAtomicWitnessStoreIsRefusedUntilRestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -98,7 +98,9 @@ func TestNonAtomicWitnessStoreIsRefusedUntilRestart(t *testing.T) {
 	})
 }
 
-// A cell accepts a rate-limited store as its witness only if the store checks versions on writes.
+// A two-node cell breaks ties through an external store, and first tests the store's
+// compare-and-swap. That test gives the right result even if the store allows only one write per
+// second.
 func TestThrottledWitnessStoreMustCompareVersions(t *testing.T) {
 	t.Parallel()
 	for _, compares := range []bool{false, true} {
@@ -126,8 +128,8 @@ func TestThrottledWitnessStoreMustCompareVersions(t *testing.T) {
 	}
 }
 
-// A cell accepts a correct store as its witness even if the store takes 2 s to reject the loser of
-// two concurrent writes.
+// A two-node cell can use an external store as its tie-breaker even if the store is slow to reject
+// conflicting writes.
 func TestWitnessStoreWithSlowConflictsGetsVote(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

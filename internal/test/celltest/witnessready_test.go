@@ -162,8 +162,8 @@ func TestReadyPairSurvivesImmediateLeaderCrash(t *testing.T) {
 	}
 }
 
-// When two nodes with a witness lose contact, each stops reporting ready until the witness has
-// chosen which node continues.
+// When the nodes of a two-node cell cannot reach each other, neither reports ready until the cell
+// has decided which node will serve alone.
 func TestPairIsNotReadyWhileWaitingForSlowPeer(t *testing.T) {
 	t.Parallel()
 	const heartbeat = 200 * time.Millisecond
@@ -187,8 +187,8 @@ func TestPairIsNotReadyWhileWaitingForSlowPeer(t *testing.T) {
 	}, func(o *chubby.Options) { o.HeartbeatTimeout = heartbeat })
 }
 
-// Both nodes of a two-node cell stay ready during a witness outage, and a node that restarts
-// becomes ready again.
+// The nodes of a two-node cell still report ready while the external store that serves as their
+// tie-breaker is down.
 func TestWitnessOutageLeavesNodesReady(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
@@ -199,6 +199,7 @@ func TestWitnessOutageLeavesNodesReady(t *testing.T) {
 				t.Errorf("%s: ready %v, tolerated %d, trouble %q", s.ID, s.Ready, s.Tolerated, s.Witness.Trouble)
 			}
 		}
+		// A node that restarts during the outage also becomes ready.
 		p.Restart(p.other)
 		awaitReady(t, p.Node(p.other))
 	}, slowHeartbeat)
@@ -259,8 +260,8 @@ func TestNodeReportsMissingWriteAccessToWitness(t *testing.T) {
 	}
 }
 
-// A cell of two nodes and a witness can tolerate a failure again after a node restarts with a slow
-// disk, even under constant writes.
+// In a two-node cell under constant writes, a restarted follower with a slow disk still catches up
+// far enough to take over from the Raft leader.
 func TestPairRegainsToleranceWithSlowDiskUnderLoad(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ disk, pause time.Duration }{

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// When one of two nodes crashes and the witness takes 2.5 s per request, the survivor keeps its
-// lock and accepts writes again within about three such requests.
+// When the follower of a two-node cell crashes, the other node keeps its lock, even if the external
+// store that breaks ties responds slowly.
 func TestSurvivorKeepsLockWithSlowWitnessStore(t *testing.T) {
 	t.Parallel()
 	const response = 2500 * time.Millisecond
@@ -24,6 +24,7 @@ func TestSurvivorKeepsLockWithSlowWitnessStore(t *testing.T) {
 		time.Sleep(40 * time.Second) // The Raft leader checks the witness every 10 s.
 
 		p.Crash(p.other)
+		// Writes pause while the survivor makes up to three requests to the store.
 		if _, err := p.Node(p.lead).Set(within(t, 3*response+time.Second), "/a", nil); err != nil {
 			t.Error(err)
 		}

@@ -112,8 +112,8 @@ func TestWitnessOutageIsLoggedOncePerNode(t *testing.T) {
 	}, logs.options, func(o *chubby.Options) { o.HeartbeatTimeout, o.SessionLease = 20*time.Second, 10*time.Minute })
 }
 
-// The Raft leader of a two-node cell logs one line when it continues alone, when its peer catches
-// up, and when the witness is rolled back.
+// The Raft leader of a two-node cell logs a single warning when it starts to run alone, and a
+// single message when the other node has caught up.
 func TestPairLogsRunningAloneAndWitnessRollback(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -141,6 +141,7 @@ func TestPairLogsRunningAloneAndWitnessRollback(t *testing.T) {
 			t.Errorf("%s was away, and the leader tells\n%s", b, strings.Join(got, "\n"))
 		}
 
+		// The Raft leader also logs an error if the witness's store goes back to an older value.
 		old := r.current()
 		mustSet(t, cell.Node(leader), "/a", "1")
 		cell.Crash(1 - leader)

@@ -99,8 +99,8 @@ func TestCellSurvivesLossOfAnyZone(t *testing.T) {
 	}
 }
 
-// A new replica gets no vote while its availability zone has enough voters, and takes over the vote
-// when a voter in that zone shuts down.
+// When a Raft voter shuts down, a non-voting replica in the same availability zone becomes a voter
+// in its place.
 func TestClosingVoterPassesVoteWithinZone(t *testing.T) {
 	t.Parallel()
 	const zones zoneLayout = "abca"
@@ -134,8 +134,8 @@ func TestCellWithDisksDoesNotRebalanceVotesAcrossZones(t *testing.T) {
 	}, zones.setZone, func(o *chubby.Options) { o.AutoReplace = 10 * time.Second })
 }
 
-// When two replicas join a cell with one voter in each of three availability zones, at least one
-// new replica is a voter by the time both report ready.
+// Two new replicas that are both eligible to become Raft voters do not both report ready until at
+// least one has been promoted.
 func TestReplicasJoiningTwoZonesGainVoteBeforeBothAreReady(t *testing.T) {
 	t.Parallel()
 	// The cell limits the voters per zone, so that it survives the loss of any zone. One new

@@ -122,8 +122,8 @@ func TestPriorityNeedsReadPermission(t *testing.T) {
 	})
 }
 
-// Members and remote clients with a read cache can be candidates, and their reads show the new
-// leader after each Switchover.
+// After an operator moves the application's leadership to another replica, a client that caches
+// reads sees the new leader immediately.
 func TestCachedReadsShowLeaderAfterSwitchover(t *testing.T) {
 	run(t, "", 3, func(o *chubby.Options) { o.CacheBytes = 1 << 20 }, func(s *stage) {
 		c := s.cell.DialWith(func(o *chubby.DialOptions) { o.CacheBytes = 1 << 20 })

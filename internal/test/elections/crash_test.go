@@ -23,11 +23,11 @@ func TestStandbySucceedsLeaderThatCrashedAndRestarted(t *testing.T) {
 	})
 }
 
-// When a high-priority application leader crashes and restarts while LockDelay still keeps the
-// election's lock unavailable, a healthy standby becomes the next leader instead of the restarted
-// process.
+// An application leader that crashes and quickly restarts does not regain the leadership ahead of a
+// replica that was already waiting, even with a higher Priority.
 func TestStandbyTakesOverIfLeaderRestartsDuringLockDelay(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
+		// LockDelay keeps the lock unavailable after the crash, until the leader has restarted.
 		delay := chubby.LockDelay(10 * time.Second)
 		s.supervise("crashing", 10*time.Second, 0, true, ordered(1, delay))
 		s.on(0, healthy, ordered(0, delay))

@@ -86,8 +86,8 @@ func TestStuckLeaderIsReportedUntilItReturns(t *testing.T) {
 	})
 }
 
-// The status page reports a leader whose function ignores cancellation, even if that leader is a
-// remote client and no other candidate is waiting.
+// The status page warns when a RunLeader callback keeps running after its context is cancelled,
+// even if the callback runs in a client outside the cell.
 func TestStuckRemoteLeaderIsReported(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		client := s.cell.Dial()
@@ -99,8 +99,8 @@ func TestStuckRemoteLeaderIsReported(t *testing.T) {
 	})
 }
 
-// When an operator evicts a leader but its function keeps running, the status page warns about that
-// former leader.
+// The status page warns when a replica's RunLeader callback is still running after an operator has
+// taken the leadership away by force.
 func TestEvictedLeaderThatKeepsRunningIsReported(t *testing.T) {
 	run(t, "", 2, withDir, func(s *stage) {
 		s.startStuck(s.cell.Node(0).Client, nil)
@@ -149,8 +149,8 @@ func TestLivezRefusesInvalidStuckLimit(t *testing.T) {
 	})
 }
 
-// A member that hides key names and a remote client label an election's metrics with the same hash
-// of its path, so their series can be matched.
+// Metrics identify a RunLeader election by the same hash in every process, even in a process that
+// is configured to keep the election's name secret.
 func TestElectionMetricsSharePathHash(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		node, client := s.cell.Node(0), s.cell.Dial()

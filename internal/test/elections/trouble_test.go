@@ -52,8 +52,8 @@ func TestStatusPageListsCandidates(t *testing.T) {
 	})
 }
 
-// The status page and metrics report an election whose leader changes often, and omit its path when
-// key names are hidden.
+// The status page tells the operator when the application's leader has changed many times in the
+// last ten minutes.
 func TestStatusPageReportsFlappingElection(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		node := s.cell.Node(0)
@@ -63,6 +63,7 @@ func TestStatusPageReportsFlappingElection(t *testing.T) {
 		s.wantText(fetch(pages, "/", ""), "!"+path)
 		time.Sleep(40 * time.Second)
 		stop()
+		// With HideNames, the page and the metrics must leave out the election's path.
 		for _, accept := range []string{"", "text/html"} {
 			s.wantText(fetch(pages, "/", accept), "HEALTHY", path+" has had 13 leaders in the last 10 minutes")
 			s.wantText(fetch(chubbyhttp.Pages{HideNames: true}.Handler("", node), "/", accept), "HEALTHY", "!"+path)
