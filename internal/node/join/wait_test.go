@@ -24,9 +24,10 @@ func TestEighthNodeWaitsForOtherSevenToBootstrap(t *testing.T) {
 	}
 }
 
-// A node that sits idle while seven others bootstrap the cell resumes its attempts to join as soon
-// as one of the seven reports a Raft leader, stops or restarts.
+// A node that is waiting for other nodes to bootstrap the cell tries to join as soon as they have
+// elected a Raft leader.
 func TestWaitForBootstrapEndsWhenPeerHasLeaderOrIsGone(t *testing.T) {
+	// The wait also ends early if a bootstrapping node stops or restarts.
 	const soon = founderProbeInterval
 	for _, c := range []struct {
 		name        string

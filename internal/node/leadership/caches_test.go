@@ -94,9 +94,10 @@ func TestHandoverWaitsForMemberCachesToEmpty(t *testing.T) {
 	})
 }
 
-// While the Raft leader hands over leadership, it refuses members' requests to cache a key,
-// including requests that were already in progress.
+// A node needs the Raft leader's permission to cache a key's value. The leader gives no such
+// permission while transferring leadership to another node.
 func TestNoCacheGrantDuringHandover(t *testing.T) {
+	// This includes requests that arrived before the transfer began.
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		for _, stays := range []bool{false, true} {
 			held := keeps(t, term, "m1.x")

@@ -127,9 +127,11 @@ func TestMembershipChangesRunOneAtATime(t *testing.T) {
 	})
 }
 
-// When the Raft leader's check for a quorum is stuck on a dead voter, promoting a healthy nonvoter
-// lets the check succeed.
+// When one of two voters is dead and a third is added, the Raft leader recognizes that it has a
+// quorum again.
 func TestQuorumCheckCountsNewlyPromotedVoter(t *testing.T) {
+	// The leader starts waiting for a quorum before the third voter is added. Raft can commit the
+	// addition, because the new voter already counts for that log entry.
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		var others []*testNode
 		for _, s := range b.nodes {

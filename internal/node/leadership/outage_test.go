@@ -20,9 +20,11 @@ func (s *testNode) confirmIn(t *testing.T, d time.Duration) {
 	time.Sleep(leaseTick)
 }
 
-// When the Raft leader repeatedly loses its quorum for half a second, it extends a 1.5 s session
-// lease by the lost time, but not a long lease that can survive such outages.
+// A session with a 1.5 s lease does not expire while the Raft leader repeatedly loses its quorum
+// for half a second.
 func TestRepeatedOutagesExtendOnlyShortLeases(t *testing.T) {
+	// The leader adds the lost time to the short lease. A long lease survives such outages anyway,
+	// and must not be extended for each one.
 	inCell(t, 3, func(t *testing.T, _ *bench, n *testNode) {
 		const outage, outages = 500 * time.Millisecond, 6
 		term := n.term.Load()
@@ -59,9 +61,11 @@ func TestRepeatedOutagesExtendOnlyShortLeases(t *testing.T) {
 	})
 }
 
-// A Raft leader whose quorum checks are all slow still expires an unrenewed session with a short
-// lease.
+// A session that nobody renews still expires when the network between the Raft leader and its
+// followers is constantly slow.
 func TestShortLeaseExpiresDespiteSlowQuorumChecks(t *testing.T) {
+	// The leader extends short leases after an outage, and must not take every slow response for
+	// one.
 	inCell(t, 3, func(t *testing.T, _ *bench, n *testNode) {
 		id := n.session(time.Second, false)
 		n.late.Store(int64(400 * time.Millisecond))
@@ -74,8 +78,8 @@ func TestShortLeaseExpiresDespiteSlowQuorumChecks(t *testing.T) {
 	})
 }
 
-// When the Raft leader is cut off from the other voters until just after a session would have
-// expired, it extends the lease so that the client can still renew.
+// If a session's lease runs out during a brief loss of quorum, the client can still renew the
+// session once the quorum is back.
 func TestOutageAtEndOfLeaseLeavesTimeToRenew(t *testing.T) {
 	// The leader gets no requests, so it must notice the outage through a quorum check of its own.
 	for phase := time.Duration(0); phase < auditInterval; phase += auditInterval / 4 {

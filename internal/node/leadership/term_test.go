@@ -27,8 +27,8 @@ func TestVoterConfirmsOnlyCurrentTerm(t *testing.T) {
 	})
 }
 
-// A node considers itself the leader (Term.Stands) only while its leadership has not ended and its
-// term number matches Raft's current term.
+// A node reports that it is the Raft leader only for the current Raft term, and stops doing so once
+// it steps down.
 func TestNodeConsidersItselfLeaderOnlyInCurrentTerm(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		for number, want := range map[uint64]bool{n.Raft.CurrentTerm(): true, n.Raft.CurrentTerm() + 1: false} {

@@ -9,9 +9,11 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// A Raft leader that queues a write, loses leadership and regains it must not acknowledge the write
-// while a client can still read the old value, cached under the interim leader.
+// Once a write has succeeded, no client can read the old value from a cache, even if the Raft
+// leader changed twice during the write.
 func TestWriteQueuedInEarlierTermWaitsForCachesToExpire(t *testing.T) {
+	// Node a queues the write. Node b then leads and lets a client cache the old value. When node a
+	// leads again, it must wait for that cached value to expire.
 	inThree(t, func(t *testing.T, nodes []*Node, a *Node) {
 		newCaller(t, a).set(t, "/f", []byte("old"))
 		write := setLater(a, "/f", "new")

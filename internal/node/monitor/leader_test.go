@@ -11,9 +11,10 @@ import (
 	"github.com/chubbygo/chubby/internal/node/member"
 )
 
-// The monitor counts a Raft leader change for each new term, and none when the same leader was
-// briefly out of contact.
+// The metric that counts Raft leader changes does not rise when a node merely loses contact with
+// the leader and reconnects.
 func TestLeaderChangesCountOnlyNewTerms(t *testing.T) {
+	// Every new term counts as a change, even if the same node wins again.
 	synctest.Test(t, func(t *testing.T) {
 		m := New(Config{Logger: slog.New(slog.DiscardHandler)})
 		if m.LeaderFor() != 0 {

@@ -12,7 +12,7 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// However many callers ask for the list of locks, the monitor spends at most 5% of one CPU on
+// However many callers ask a node for the list of locks, the node spends at most 5% of one CPU on
 // building that list.
 func TestListingLocksUsesBoundedCPU(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

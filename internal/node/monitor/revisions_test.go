@@ -6,9 +6,11 @@ import (
 	"time"
 )
 
-// The monitor estimates how long ago each revision was written, although it stores only a limited
-// number of timestamps.
+// A node's estimate of how long ago a write happened stays roughly correct, even after two weeks of
+// uptime.
 func TestRevisionAgesAreApproximatelyRight(t *testing.T) {
+	// The node uses the estimate to report how long a lock has been held, and keeps only a limited
+	// number of timestamps.
 	r := rand.New(rand.NewPCG(1, 2))
 	var c revisionTimes
 	if ago, atLeast := c.ageOf(5, time.Hour); ago != 0 || !atLeast {

@@ -79,8 +79,8 @@ func TestMultipartResponseClosesItsSourceOnce(t *testing.T) {
 	}
 }
 
-// When a client fetches long responses in parts, the member refuses invalid requests, such as
-// reusing a response's ID or fetching two parts of one response at once.
+// A client downloads a large response, such as a backup, in chunks. The node refuses invalid
+// requests, such as asking for a chunk while the previous one is still being fetched.
 func TestInvalidRequestsForResponsePartsAreRefused(t *testing.T) {
 	one, other := &cursorKind{"one", 1, 0}, &cursorKind{"other", 1, 0}
 	r, s, surplus := new(cursorTable), new(endless), new(endless)

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// A node that returns with an empty disk may replace the member with its ID only if that member is
-// unreachable and the other voters have a quorum.
+// A node with an empty disk cannot take over the ID of a cell member that is still running.
 func TestEmptyNodeReplacesOnlyDeadMember(t *testing.T) {
+	// Even a dead member is replaced only if the other voters have a quorum.
 	const after = 5 * time.Minute
 	well, dead, away := Liveness{true, time.Hour}, Liveness{false, after}, Liveness{false, after - time.Minute}
 	// An operator (wanted) or the AutoReplace option (after) must also allow the replacement.
