@@ -69,8 +69,7 @@ var elections = map[string]func(*chubbytest.Cell){
 	},
 }
 
-// A dead holder's 12 s lease and 10 s lock-delay expire on time, although the Raft leader changes
-// every few seconds.
+// A crashed process loses its lock on time, even if the Raft leader changes every few seconds.
 func TestElectionsRenewNoLease(t *testing.T) {
 	t.Parallel()
 	for name, elect := range elections {
@@ -82,6 +81,7 @@ func TestElectionsRenewNoLease(t *testing.T) {
 				defer cell.Delay(0, 0)
 				first := cell.Leader().Status().Term
 				took := timeLockOfDeadHolder(t, cell, func() { elect(cell) }, chubby.LockDelay(10*time.Second))
+				// The lock must move after the 12 s lease, a safety margin and the 10 s LockDelay.
 				if terms := cell.Leader().Status().Term - first; took < 23320*time.Millisecond || took > 30*time.Second || terms < 3 {
 					t.Errorf("the lock moved after %v and %d terms", took, terms)
 				}

@@ -19,8 +19,8 @@ func pastText(past []chubby.PastEvent) string {
 	return b.String()
 }
 
-// After a lock holder crashes, the cell's recent events show the unreachable member, its expired
-// session and who took over its election.
+// After the application leader crashes, an operator can see the crash and the failover in the
+// cell's list of recent events.
 func TestHistoryReportsHolderCrashAndFailover(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -122,8 +122,8 @@ func sameLines(a, b string) bool {
 	return len(a) == len(b)
 }
 
-// Overview's list of recent events omits the path of an election that an access list protects, even
-// after the path has been deleted.
+// The cell's list of recent events does not reveal the names of keys that only administrators may
+// read.
 func TestHistoryHidesPathsProtectedByACL(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("/0123456789", 20) + "/board"

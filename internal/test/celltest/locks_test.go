@@ -131,7 +131,8 @@ func TestLockInfoReportsQueuePositionAndHoldTime(t *testing.T) {
 	}, calm)
 }
 
-// Locks omits the locks that an ACL forbids the caller to read, and LockInfo refuses them.
+// A client cannot list or inspect the locks in a directory that the client has no permission to
+// read.
 func TestLocksOmitsPathsThatCallerMayNotRead(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {

@@ -200,8 +200,8 @@ func TestNewReplicaIsReadyAfterRunningTenSeconds(t *testing.T) {
 	}
 }
 
-// A new replica normally waits 10 s for its vote, but gets the vote sooner if a WaitReady call
-// would otherwise miss its deadline.
+// A new replica normally takes 10 s to become a Raft voter and report that it is ready. The replica
+// shortens that delay if the application calls WaitReady with an earlier deadline.
 func TestWaitReadyDeadlineGetsNewReplicaItsVoteSooner(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

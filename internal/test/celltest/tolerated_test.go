@@ -76,8 +76,8 @@ func TestNewRaftLeaderDoesNotCountUnreachableVoter(t *testing.T) {
 	}, calm)
 }
 
-// When one of two diskless replicas is lost, its replacement keeps the data after the other replica
-// shuts down, even if the replacement runs without their Witness option.
+// A two-node cell can use an external tie-breaker, called a witness. A rolling update that turns
+// the witness off loses no data, even if one node is already dead.
 func TestDroppingWitnessKeepsDataWithReplicaDown(t *testing.T) {
 	// This happens during a rolling update that removes the Witness option.
 	synctest.Test(t, func(t *testing.T) {

@@ -31,8 +31,8 @@ func awaitTrue(t *testing.T, most time.Duration, what string, ok func() bool) {
 	}
 }
 
-// When two partitioned voters reconnect, they get their votes back from the replicas that replaced
-// them, even if a replacement has become the Raft leader.
+// The cell promotes spare replicas to Raft voters when existing voters become unreachable. Once the
+// unreachable replicas return, the cell goes back to its original set of voters.
 func TestReconnectedVotersRegainVotesFromReplacements(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -47,6 +47,7 @@ func TestReconnectedVotersRegainVotesFromReplacements(t *testing.T) {
 		if n := cell.Node(1); !hasVote(n, 7) || !hasVote(n, 8) {
 			t.Fatalf("no substitutes vote: %+v", n.Status().Members)
 		}
+		// A promoted replica must be demoted again even if it has become the Raft leader.
 		if err := cell.Node(1).TransferLeadership(within(t, time.Minute), "n8"); err != nil {
 			t.Fatal(err)
 		}
