@@ -123,8 +123,8 @@ func TestSlowWatchDropsEventsOfOldCell(t *testing.T) {
 	})
 }
 
-// After the cell is replaced by a new one, a read through an old file handle fails with
-// ErrSessionExpired, even if the new cell has a file at the same path.
+// A client that opened a key before its cell was replaced gets ErrSessionExpired on the next read,
+// not the value stored in the new cell.
 func TestHandleDoesNotReadFileOfNewCell(t *testing.T) {
 	withReplaceableCell(t, func(t *testing.T, cell replaceableCell) {
 		cell.set("/config", "old")

@@ -15,7 +15,8 @@ import (
 	chubbyprom "github.com/chubbygo/chubby/contrib/prometheus"
 )
 
-// The example prints metrics from both Prometheus and OpenTelemetry.
+// The program in examples/metrics exports a node's metrics through both the Prometheus and the
+// OpenTelemetry client libraries.
 func TestRunPrintsMetricsOfBothLibraries(t *testing.T) {
 	var out strings.Builder
 	if err := run(&out); err != nil {

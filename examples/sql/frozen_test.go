@@ -58,9 +58,11 @@ func oldLeader(source string, bounded bool) error {
 	})
 }
 
-// An old leader that freezes inside a transaction blocks the new leader's writes with sqlfence.New,
-// but not with sqlfence.NewPostgres.
+// When an application uses sqlfence.NewPostgres, an old leader that freezes in the middle of a
+// transaction cannot block the new leader's writes forever.
 func TestFrozenLeaderBlocksSuccessorOnlyIfUnbounded(t *testing.T) {
+	// NewPostgres makes PostgreSQL abort idle transactions. For comparison, the unbounded case uses
+	// sqlfence.New, which sets no timeout and leaves the new leader blocked.
 	socket := postgres(t)
 	if socket == "" {
 		t.Skip("PostgreSQL is not installed")

@@ -59,9 +59,11 @@ func takeAll(t *testing.T, db *sql.DB) (n int, release func()) {
 	}
 }
 
-// The SQL witness client reserves one database connection, so that the client still works when the
-// application exhausts the pool.
+// A two-node cell can break ties through a row in a SQL database. That row stays readable even when
+// the application takes every available database connection.
 func TestRegisterReservesOnePoolConnection(t *testing.T) {
+	// The witness client reserves one connection of the pool for itself.
+	//
 	// The keys are pool limits (0 is unlimited), and the values are the connections that the
 	// application gets. The client reserves nothing from a pool of one connection.
 	for limit, left := range map[int]int{0: 10, 1: 1, 4: 3} {

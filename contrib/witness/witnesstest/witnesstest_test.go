@@ -59,7 +59,8 @@ const (
 	anyVersion = "takes any version for a missing value"
 )
 
-// The conformance suite accepts a correct witness store.
+// The reusable tests for compare-and-swap storage backends pass when run against a correct
+// in-memory backend.
 func TestSuiteAcceptsCorrectRegister(t *testing.T) {
 	// TestSuiteDetectsFaultyRegisters also runs this test in a child process, where the environment
 	// variable makes the store faulty.

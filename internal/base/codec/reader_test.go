@@ -10,7 +10,8 @@ import (
 
 var errTest = errors.New("malformed")
 
-// A Reader reports an error for truncated, oversized, non-canonical or leftover input.
+// The decoder of chubby's binary formats returns an error for malformed data, such as a truncated
+// number or extra bytes at the end.
 func TestReaderRefusesMalformedInput(t *testing.T) {
 	for name, c := range map[string]struct {
 		input string

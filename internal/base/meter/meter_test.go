@@ -7,9 +7,10 @@ import (
 	"time"
 )
 
-// The Durations histogram counts observations in ascending cumulative buckets, and a negative
-// duration as zero.
+// Each bucket of a latency histogram counts all recorded durations that are at or below the
+// bucket's upper bound.
 func TestDurationsFillCumulativeBuckets(t *testing.T) {
+	// A negative duration is recorded as zero.
 	var h Durations
 	for _, d := range []time.Duration{-time.Second, 0, 100 * time.Microsecond, 101 * time.Microsecond, 100 * time.Millisecond, time.Hour} {
 		h.Observe(d)
@@ -87,9 +88,10 @@ func TestSlidingWindowsReportCorrectTotalAndMaximum(t *testing.T) {
 	})
 }
 
-// The write statistics report the number and latency of writes for each recorded minute of the last
-// hour.
+// A Raft leader's statistics show, minute by minute, how many writes it committed in the last hour
+// and how long those writes took.
 func TestWriteStatsReportCountAndLatencyPerMinute(t *testing.T) {
+	// A minute in which Add was never called is left out.
 	synctest.Test(t, func(t *testing.T) {
 		var m Minutes
 		for i := range 100 {
@@ -122,9 +124,9 @@ func TestWriteStatsReportCountAndLatencyPerMinute(t *testing.T) {
 	})
 }
 
-// BenchmarkObserve measures the cost of recording one duration in both a latency histogram and the
-// statistic that keeps the last minute's maximum.
+// BenchmarkObserve measures how long it takes to record one sample in a node's latency metrics.
 func BenchmarkObserve(b *testing.B) {
+	// Each sample updates a histogram and the maximum of the last minute.
 	var h Durations
 	var s Slowest
 	for b.Loop() {

@@ -6,9 +6,10 @@ import (
 	"time"
 )
 
-// A request timeout grows, up to a maximum, after slow responses, and returns to its minimum a few
-// seconds later.
+// A node waits longer before it considers another node unreachable, but only if it has seen a slow
+// response in the last few seconds.
 func TestTimeoutFollowsRecentSlowResponses(t *testing.T) {
+	// The timeout is four times the slowest recent response, kept between a minimum and a maximum.
 	synctest.Test(t, func(t *testing.T) {
 		const ms = time.Millisecond
 		p := NewPatience(200*ms, 2000*ms)

@@ -10,9 +10,10 @@ import (
 
 const text = "The quick brown fox jumps over the lazy dog, and over what it guards."
 
-// The checksums keep their known values, because they are stored in files and compared between
-// members.
+// The checksum function's output never changes between releases, so that existing Raft logs and
+// backups stay readable.
 func TestSumsMatchKnownValues(t *testing.T) {
+	// Members also compare these checksums with each other.
 	const seed = 0x0123456789abcdef
 	for _, c := range []struct {
 		n           int
@@ -71,9 +72,10 @@ func TestStreamingSumEqualsSumOfWholeInput(t *testing.T) {
 	}
 }
 
-// The portable checksum code gives the same results as the native code, so that one machine tests
-// the code for other architectures.
+// The checksum implementation for uncommon CPU architectures returns the same results as the
+// implementation for amd64 and arm64.
 func TestPortableSumMatchesNativeSum(t *testing.T) {
+	// Calling sumPortable directly lets an ordinary machine test the code for other architectures.
 	if xxhash.Backend == "GoSafe" {
 		t.Skip("this library reads bytes, for which nothing is prepared")
 	}

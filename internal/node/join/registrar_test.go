@@ -310,8 +310,8 @@ func TestPeersBootstrapOneCellWhenAllAreUp(t *testing.T) {
 	})
 }
 
-// A new node whose addresses lead to two cells waits until only one of the cells is left, and then
-// joins that cell.
+// A new node that finds two different cells through CHUBBY_JOIN joins neither until only one cell
+// is left.
 func TestJoinRefusesTwoCells(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)

@@ -39,9 +39,10 @@ func TestLeaderWithoutQuorumReportsNoNodeAsRemoved(t *testing.T) {
 	})
 }
 
-// The Raft leader reports no node as removed while a membership change is in progress, because that
-// change may still be lost.
+// When a node asks whether it has been removed from the cell, the Raft leader does not say yes
+// while any membership change is still uncommitted.
 func TestRemovalIsReportedOnlyAfterItIsCommitted(t *testing.T) {
+	// An uncommitted change may still be lost.
 	inCell(t, 3, func(t *testing.T, _ *bench, lead *testNode) {
 		l := lead.term.Load()
 		if err := l.changer.acquireSlot(t.Context(), "a test"); err != nil {
@@ -127,10 +128,10 @@ func TestMembershipChangesRunOneAtATime(t *testing.T) {
 	})
 }
 
-// When one of two voters is dead and a third is added, the Raft leader recognizes that it has a
-// quorum again.
+// A Raft leader that is waiting to hear from a quorum also counts the response of a node that
+// became a voter during the wait.
 func TestQuorumCheckCountsNewlyPromotedVoter(t *testing.T) {
-	// The leader starts waiting for a quorum before the third voter is added. Raft can commit the
+	// One of two voters is dead when the leader starts waiting. Raft can still commit a third voter's
 	// addition, because the new voter already counts for that log entry.
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		var others []*testNode
