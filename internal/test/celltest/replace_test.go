@@ -56,8 +56,8 @@ func TestReplacingMachinesOneByOneKeepsQuorum(t *testing.T) {
 	})
 }
 
-// The health verdict is never HEALTHY between the start of an empty replacement node and the moment
-// it gets its vote.
+// After a node loses its disk, the health check does not call the cell healthy until the node's
+// replacement has become a Raft voter.
 func TestCellIsNotHealthyUntilReplacementVotes(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

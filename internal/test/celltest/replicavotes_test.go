@@ -249,8 +249,8 @@ func TestUnreachableVoterLosesVoteToNewReplica(t *testing.T) {
 	})
 }
 
-// A member that lost its vote while it was partitioned gets the vote back when the network heals,
-// even under a new Raft leader.
+// The cell demotes an unreachable Raft voter to a nonvoter. When that node is reachable again, the
+// cell promotes it back, even if the Raft leader has changed.
 func TestDemotedVoterVotesAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -295,8 +295,8 @@ func TestClosingAllVotersPassesVotesToNonvoters(t *testing.T) {
 	})
 }
 
-// The last of three replicas keeps the data when one replica is lost and another closes right
-// afterwards.
+// If one of three diskless replicas dies and a second then shuts down cleanly, the cell shrinks to
+// the one survivor, which still serves the stored keys.
 func TestCloseKeepsDataWhileVoterIsUnreachable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -67,7 +67,8 @@ func TestLockContextIsCancelledWhileLoggerHangs(t *testing.T) {
 	})
 }
 
-// A cell elects Raft leaders, accepts writes and closes a node while the loggers of all nodes hang.
+// An application logger that blocks forever does not prevent Raft elections, writes or the shutdown
+// of a node.
 func TestCellWorksWhileLoggersHang(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -101,8 +101,8 @@ func TestElectionSucceedsAfterPartialDemotion(t *testing.T) {
 	})
 }
 
-// If a Raft leader change discards a new member's promotion to voter, the member stays unready and
-// asks for its vote again.
+// A joining node still becomes a Raft voter if a network partition keeps its first promotion from
+// being committed.
 func TestUncommittedPromotionIsRequestedAgain(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

@@ -47,8 +47,8 @@ func TestPairGrowingToThreeSurvivesAnyCrash(t *testing.T) {
 	}
 }
 
-// In a cell of two nodes and a witness, a new node that replaces the follower accepts writes, even
-// if the Raft leader crashes right after removing the old follower.
+// An operator can swap the follower of a two-node cell for a new node, and the cell's external
+// tie-breaker immediately lets the new node take over if the Raft leader crashes.
 func TestPairSurvivesLeaderCrashDuringNodeSwap(t *testing.T) {
 	t.Parallel()
 	for _, pause := range []time.Duration{0, time.Second} {
@@ -106,8 +106,8 @@ func TestWitnessLosesVoteWhenNoNodeConfiguresIt(t *testing.T) {
 	})
 }
 
-// A node that joins a two-node cell does not report ready until the cell has stopped using its
-// external tie-breaker (the witness).
+// A two-node cell needs an external tie-breaker, but a three-node cell does not. A third node's
+// readiness check passes only after the cell has dropped the tie-breaker.
 func TestWitnessLosesVoteBeforeThirdNodeIsReady(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
@@ -122,8 +122,8 @@ func TestWitnessLosesVoteBeforeThirdNodeIsReady(t *testing.T) {
 	})
 }
 
-// When a third node joins two nodes and a witness after repeated partitions, the new node reports
-// ready only once the cell can survive a crash of the Raft leader.
+// A cell that grows from two nodes to three survives a Raft leader crash as soon as the third node
+// reports ready, even after recent network partitions.
 func TestThirdNodeIsUnreadyWhileLeaderRunsAlone(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
@@ -142,8 +142,8 @@ func TestThirdNodeIsUnreadyWhileLeaderRunsAlone(t *testing.T) {
 	})
 }
 
-// A node that joins a two-node cell does not report ready until the cell can survive a crash of the
-// Raft leader.
+// A cell that grows from two nodes to three survives a Raft leader crash as soon as the third node
+// reports ready, even if the external tie-breaker had stale data.
 func TestThirdNodeIsUnreadyWhileWitnessIsOutdated(t *testing.T) {
 	// Because the store refuses writes, the witness cannot record that the follower has caught up
 	// after the partition, and so would not vote for the follower.
@@ -185,8 +185,8 @@ func TestNewDisklessCellTakesOverWitness(t *testing.T) {
 	})
 }
 
-// A two-node cell is slow to rely again on a follower that keeps losing its connection. That delay
-// does not apply to a new process that replaces the follower.
+// A two-node cell with an external tie-breaker is fault tolerant again within 6 s after a follower
+// with a flaky connection is replaced.
 func TestReplacementDoesNotInheritFlappingBackoff(t *testing.T) {
 	t.Parallel()
 	// After repeated partitions, the Raft leader waits longer before it relies on the follower

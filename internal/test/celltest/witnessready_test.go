@@ -109,8 +109,8 @@ func awaitTolerance(t *testing.T, leader *chubby.Node, timeout time.Duration) {
 	awaitStatus(t, leader, timeout, "one node may fail", func(s chubby.Status) bool { return s.Tolerated == 1 })
 }
 
-// As soon as a cell of two nodes and a witness reports that it is ready or can tolerate a failure,
-// it really survives a crash of the Raft leader.
+// In a two-node cell with an external tie-breaker, a follower that reports ready can take over even
+// if the Raft leader crashes the next instant.
 func TestReadyPairSurvivesImmediateLeaderCrash(t *testing.T) {
 	t.Parallel()
 	promises := map[string]func(t *testing.T, p testPair){
@@ -205,7 +205,8 @@ func TestWitnessOutageLeavesNodesReady(t *testing.T) {
 	}, slowHeartbeat)
 }
 
-// A rolling update can add a witness to a two-node cell, which then survives a crash.
+// A rolling update can add an external tie-breaker (the witness) to a two-node cell, so that the
+// cell survives the crash of one node.
 func TestRollingUpdateAddsWitness(t *testing.T) {
 	t.Parallel()
 	store, updated := new(gatedRegister), make(map[string]bool)
@@ -225,8 +226,8 @@ func TestRollingUpdateAddsWitness(t *testing.T) {
 	})
 }
 
-// A node that lacks permission to write to the witness shows the error in its Status, so that an
-// operator can fix the permission before a failover depends on it.
+// A two-node cell uses an external store, such as S3, as its tie-breaker. A node that is denied
+// write access to that store shows the error in its status.
 func TestNodeReportsMissingWriteAccessToWitness(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -287,13 +288,14 @@ func TestPairRegainsToleranceWithSlowDiskUnderLoad(t *testing.T) {
 	}
 }
 
-// A cell of two nodes and a witness is fault tolerant again within 5 s of each node restart, if the
-// restarts are over a minute apart.
+// A two-node cell with an external tie-breaker is fault tolerant again within 5 s after each
+// routine restart of its follower.
 func TestRareRestartsDoNotCountAsFlapping(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
 		for range 5 {
+			// Restarts over a minute apart must not trigger the backoff for a flapping follower.
 			time.Sleep(70 * time.Second)
 			p.Stop(p.other)
 			mustSet(t, p.Node(p.lead), "/a", "1")

@@ -34,8 +34,8 @@ func TestSurvivorKeepsLockWithSlowWitnessStore(t *testing.T) {
 	}, withoutLog)
 }
 
-// The survivor of a two-node cell can add a new voter and remove the dead node while the witness is
-// down.
+// Once an external tie-breaker has let the survivor of a two-node cell continue alone, the survivor
+// can replace the dead node even if the tie-breaker goes down.
 func TestLoneNodeChangesVotersWhileWitnessStoreIsDown(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {

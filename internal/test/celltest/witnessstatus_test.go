@@ -12,7 +12,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
-// In a cell of two nodes and a witness, Status shows which nodes have the newest writes.
+// In a two-node cell, each node's status tells the operator whether both nodes have the newest
+// writes, or which one does.
 func TestWitnessStatusNamesNodesWithNewestWrites(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -59,8 +60,8 @@ func TestWitnessStatusNamesNodesWithNewestWrites(t *testing.T) {
 	})
 }
 
-// When one of two nodes with a witness restarts without the Witness option, its Status reports the
-// mistake and how to fix it.
+// Both nodes of a two-node cell must be configured with the same external tie-breaker. A node that
+// restarts without that setting reports the mistake in its status.
 func TestStatusReportsMissingWitnessOption(t *testing.T) {
 	t.Parallel()
 	r, forgets := &register{}, false
@@ -87,8 +88,8 @@ func TestStatusReportsMissingWitnessOption(t *testing.T) {
 	})
 }
 
-// Each node logs one line for an hour-long witness outage, and one line when the witness responds
-// again.
+// When the external tie-breaker of a two-node cell is down for an hour, each node logs the outage
+// only once.
 func TestWitnessOutageIsLoggedOncePerNode(t *testing.T) {
 	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
@@ -112,8 +113,8 @@ func TestWitnessOutageIsLoggedOncePerNode(t *testing.T) {
 	}, logs.options, func(o *chubby.Options) { o.HeartbeatTimeout, o.SessionLease = 20*time.Second, 10*time.Minute })
 }
 
-// The Raft leader of a two-node cell logs a single warning when it starts to run alone, and a
-// single message when the other node has caught up.
+// When one node of a two-node cell crashes and an external tie-breaker lets the survivor continue,
+// the survivor logs one warning that it is running alone.
 func TestPairLogsRunningAloneAndWitnessRollback(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

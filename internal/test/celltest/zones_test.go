@@ -134,8 +134,8 @@ func TestCellWithDisksDoesNotRebalanceVotesAcrossZones(t *testing.T) {
 	}, zones.setZone, func(o *chubby.Options) { o.AutoReplace = 10 * time.Second })
 }
 
-// Two new replicas that are both eligible to become Raft voters do not both report ready until at
-// least one has been promoted.
+// When two replicas join a cell in different availability zones, at least one is a Raft voter by
+// the time both pass their readiness checks.
 func TestReplicasJoiningTwoZonesGainVoteBeforeBothAreReady(t *testing.T) {
 	t.Parallel()
 	// The cell limits the voters per zone, so that it survives the loss of any zone. One new
