@@ -7,8 +7,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// When chubby acl changes a large directory's permissions, it reports how many keys inside are
-// unaffected by the change, but examines only the first 100 keys to stay fast.
+// A key's own permissions override those of its directory. After changing a directory's
+// permissions, the chubby acl command checks only the first 100 keys for such overrides.
 func TestACLWithoutRecursionSamplesLargeTree(t *testing.T) {
 	// Without -r, a key that has its own access control lists is unaffected.
 	client, err := chubby.Dial(t.Context(), chubby.DialOptions{Addrs: []string{useCell(t)}})

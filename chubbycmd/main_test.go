@@ -15,8 +15,11 @@ import (
 	"time"
 )
 
-// The test binary also serves as the chubby command, and as the program that the command runs.
+// TestMain lets tests start this test binary as a subprocess that acts as the chubby command-line
+// tool.
 func TestMain(m *testing.M) {
+	// With the argument "heartbeat", the binary instead acts as a user's program to run under a
+	// lock.
 	switch {
 	case filepath.Base(os.Args[0]) == "chubby":
 		os.Exit(Main(os.Args[1:], os.Stdin, os.Stdout, os.Stderr))

@@ -15,8 +15,8 @@ import (
 	"github.com/chubbygo/chubby/internal/node/epoch"
 )
 
-// chubby backup replaces only regular files: it writes into a pipe, and leaves a symbolic link in
-// place.
+// If the output path is a named pipe or a symbolic link, the chubby backup command writes through
+// the pipe or link instead of replacing it.
 func TestBackupKeepsPipesAndSymlinks(t *testing.T) {
 	useCell(t)
 	t.Chdir(t.TempDir())

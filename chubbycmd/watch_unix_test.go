@@ -15,9 +15,10 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// Stopping chubby watch also stops its program and that program's children, and gives them time to
-// clean up.
+// The chubby watch command can run a user's script whenever a key changes. Stopping the command
+// also stops the script and the script's child processes.
 func TestStoppingWatchStopsItsProgram(t *testing.T) {
+	// The script must also get time to clean up.
 	useCell(t)
 	if code, _, errs := typed(t, "", "set", "/a", "b"); code != 0 {
 		t.Fatal(errs)

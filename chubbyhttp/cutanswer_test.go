@@ -13,8 +13,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// A leader change in the middle of an HTTP response gives the client either the whole response or
-// an error, never a silently truncated response.
+// If the application's leader resigns while sending an HTTP response, the client gets either the
+// whole response or an error.
 func TestLeaderChangeNeverSilentlyTruncatesResponse(t *testing.T) {
 	// events returns a handler that writes "a", and then "b" after d unless the request is
 	// cancelled first.

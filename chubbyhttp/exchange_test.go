@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// The HTTP handler's Lead method returns when the leadership ends, even if a client has stalled in
-// an upload or a download.
+// An application leader that serves HTTP can step down even while a client is stuck in an upload or
+// a download.
 func TestStalledClientDoesNotBlockLead(t *testing.T) {
 	node := openNode(t)
 	var cases sync.WaitGroup // the cases mostly wait, so they run concurrently
@@ -70,8 +70,8 @@ func TestStalledClientDoesNotBlockLead(t *testing.T) {
 	}
 }
 
-// The HTTP handler's Lead method returns when the leadership ends, even if an HTTP/2 client has
-// stopped reading a large response.
+// An application leader that is sending a large HTTP/2 response can step down even if the client
+// has stopped reading.
 func TestFrozenHTTP2ClientDoesNotBlockLead(t *testing.T) {
 	runs, began := newSignal()
 	leader := site{tls: true, next: func(w http.ResponseWriter, _ *http.Request) {
@@ -114,8 +114,8 @@ func (c freezingConn) Read(p []byte) (int, error) {
 	}
 }
 
-// If the application leader resigns while an HTTP client is still uploading a request body, the
-// client's connection is closed.
+// If the application's leader steps down while receiving an HTTP upload, it closes the connection
+// to the uploading client.
 func TestInterruptedRequestBodyClosesConnection(t *testing.T) {
 	node := openNode(t)
 	for _, answersFirst := range []bool{false, true} {
@@ -141,8 +141,8 @@ func TestInterruptedRequestBodyClosesConnection(t *testing.T) {
 	}
 }
 
-// Stalled HTTP and WebSocket clients delay a leader change by at most the shutdown timeout (Drain)
-// plus one second.
+// When the leader of a web application resigns, the next leader takes over within six seconds, even
+// if some HTTP requests never finish.
 func TestStalledClientsDelayLeaderChangeOnlyBriefly(t *testing.T) {
 	var newest, open atomic.Uint64
 	// note checks that a former leader does no work after a newer leader has started.

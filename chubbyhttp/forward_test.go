@@ -71,7 +71,8 @@ func TestCancelledRequestNeverStarts(t *testing.T) {
 	})
 }
 
-// A follower responds with 413 to an oversized body and with 400 to a malformed request.
+// A replica that forwards HTTP requests to the application's leader rejects an oversized request
+// with status 413, and a malformed request with status 400.
 func TestMalformedRequestGetsClientError(t *testing.T) {
 	node := openNode(t)
 	s := site{next: echoBody}
@@ -89,8 +90,8 @@ func TestMalformedRequestGetsClientError(t *testing.T) {
 	}
 }
 
-// An HTTP client can read the response while it is still uploading, even when a replica forwards
-// the request to the application leader.
+// A replica that proxies an HTTP request to the application's leader relays the response without
+// waiting for the client to finish uploading.
 func TestForwardingIsFullDuplex(t *testing.T) {
 	node := openNode(t)
 	for _, tls := range []bool{false, true} {
@@ -199,9 +200,10 @@ func TestForwardingThroughProxyTargetsLeader(t *testing.T) {
 	}
 }
 
-// If a follower has to retry a POST because the leader is not serving yet, the body still arrives
-// intact, even when the follower uses a custom http.RoundTripper.
+// Replicas can forward HTTP requests to the application's leader. A forwarded POST keeps its body
+// when retried, even with a custom http.RoundTripper.
 func TestRetryWithCustomRoundTripperKeepsRequestBody(t *testing.T) {
+	// The retries happen because replica 1 wins the election five seconds before it starts serving.
 	inService(t, echoBody, func(t *testing.T, s *service) {
 		conns := s.handlers[0].Transport
 		defer conns.CloseIdleConnections()
@@ -217,9 +219,10 @@ func TestRetryWithCustomRoundTripperKeepsRequestBody(t *testing.T) {
 	})
 }
 
-// If the leader of an unrelated election takes over a crashed leader's address, it does not execute
-// the HTTP requests that were meant for the crashed leader.
+// Replicas can forward HTTP requests to the application's leader. If that leader crashes and
+// another application reuses its address, the other application refuses the forwarded requests.
 func TestLeaderOfOtherElectionRefusesRequest(t *testing.T) {
+	// The other application has won an election of its own, in the same cell or in another cell.
 	for _, otherCell := range []bool{false, true} {
 		inService(t, func(http.ResponseWriter, *http.Request) { t.Error("next ran") }, func(t *testing.T, s *service) {
 			crashed, err := s.cell.Node(1).Campaign(t.Context(), orders, []byte(s.addr(1)))

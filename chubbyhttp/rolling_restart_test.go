@@ -92,9 +92,10 @@ func (p *replica) resign() {
 	<-p.ended
 }
 
-// Every HTTP request succeeds, and each write runs exactly once, while one leader after another is
-// restarted.
+// A web application that uses chubby to route HTTP requests to its leader loses no request during a
+// rolling restart.
 func TestRollingRestartLosesNoRequest(t *testing.T) {
+	// Each POST must also be executed exactly once.
 	cell := chubbytest.NewCell(t, 3)
 	cell.Leader()
 	next := &resource{made: make(map[string]int)}

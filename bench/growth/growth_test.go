@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// With -quick, the growth benchmark prints its complete table.
+// The benchmark that measures how a cell slows down as keys and sessions accumulate runs to
+// completion with the -quick flag.
 func TestQuickRunMeasuresEveryDimension(t *testing.T) {
 	var out strings.Builder
 	if err := run(t.Context(), &out, "", true, time.Millisecond); err != nil {

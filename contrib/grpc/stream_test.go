@@ -205,9 +205,10 @@ func TestPanicReachesEarlierInterceptors(t *testing.T) {
 	})
 }
 
-// A gRPC server that has taken over a crashed leader's address refuses calls meant for that leader,
-// even if the server leads an unrelated election.
+// A gRPC client can use chubby to call an application's current leader. If another application has
+// taken over the leader's address, the other application refuses the call.
 func TestLeaderOfOtherElectionRefusesCall(t *testing.T) {
+	// The other application has won an election of its own.
 	inChat(t, func(t *testing.T, c *chat) {
 		if _, err := c.cell.Node(1).Campaign(t.Context(), orders, []byte(c.addr(0))); err != nil {
 			t.Fatal(err)
@@ -222,9 +223,10 @@ func TestLeaderOfOtherElectionRefusesCall(t *testing.T) {
 	})
 }
 
-// If a gRPC server outside the cell wins an election and advertises [::]:80 as its address, its
-// callers get an error that advises advertising a real address.
+// If an application's leader publishes the unusable address [::]:80, gRPC calls to that leader fail
+// with an error that explains how to fix the address.
 func TestWildcardAddressErrorNamesTheFix(t *testing.T) {
+	// The leader is a remote client. For a member, chubby would substitute the member's host.
 	inChat(t, func(t *testing.T, c *chat) {
 		if _, err := c.cell.Dial().Campaign(t.Context(), orders, []byte("[::]:80")); err != nil {
 			t.Fatal(err)

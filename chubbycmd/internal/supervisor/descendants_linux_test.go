@@ -187,9 +187,10 @@ func TestDaemonOutlivesProgram(t *testing.T) {
 	}
 }
 
-// The chubby lock command, which launches the user's program through a second chubby process, can
-// still do so after an upgrade has deleted the chubby executable.
+// A running chubby lock command can still start the user's program after an upgrade has deleted the
+// chubby executable.
 func TestStartWorksAfterBinaryIsRemoved(t *testing.T) {
+	// The program is started through a watchdog (the guard), which is a second chubby process.
 	l, err := Start(Options{Guard: []string{"/no/such/file", "guard"}, Program: []string{"sh", "-c", "exit 6"}, Env: os.Environ()}, time.Hour)
 	if err != nil {
 		t.Fatal(err)

@@ -12,9 +12,10 @@ import (
 	"time"
 )
 
-// The helper process that detects signals sent to a whole process group prints the number of each
-// such signal, and exits when its stdin is closed.
+// The chubby lock command can detect which signals were sent to its whole process group.
 func TestGroupListenerReportsSignals(t *testing.T) {
+	// A listener process in the group prints 0 when it is ready, and then the numeric code of each
+	// signal. The listener exits when its stdin is closed.
 	cmd := guardCommand([]string{os.Args[0], "guard"}, argGroupListener)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	holder, inErr := cmd.StdinPipe()

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The witness's HTTP client uses HTTP/1.1 even if the server offers HTTP/2.
+// chubby's requests to external stores, such as S3, use HTTP/1.1 even if the store offers HTTP/2.
 func TestClientUsesHTTP1EvenIfServerOffersHTTP2(t *testing.T) {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) { io.WriteString(w, q.Proto) }))
 	s.EnableHTTP2 = true
