@@ -14,8 +14,7 @@ import (
 	"github.com/chubbygo/chubby/internal/test/iotrace"
 )
 
-// A data directory survives a power cut even if an earlier failed fsync left some of its data only
-// in the page cache.
+// A node can still open its data directory after a failed fsync, a restart and then a power cut.
 func TestDataSurvivesPowerCutAfterFailedFsync(t *testing.T) {
 	const name = "CHUBBY_FAILED_SYNC"
 	if dir := os.Getenv(name); dir != "" {

@@ -99,9 +99,10 @@ func succession(index uint64) Succession {
 	}}
 }
 
-// A node still starts when a damaged log entry is already included in a snapshot, and discards only
-// the log up to that entry.
+// A corrupt Raft log entry does not prevent a node from starting if the node has a snapshot that is
+// newer than the entry.
 func TestDamagedEntryBelowSnapshotIsDropped(t *testing.T) {
+	// The damaged entry and all earlier entries are discarded. Later entries must be kept.
 	both(t, func(t *testing.T, p *place) {
 		s := p.founded(t)
 		store1(t, s, entries(2, 60, 1))

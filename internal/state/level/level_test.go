@@ -72,8 +72,8 @@ func TestUndecodableCommandIsNewerOrCorrupt(t *testing.T) {
 	}
 }
 
-// The fake Raft log entry with which tests imitate a future release of chubby is still too new for
-// the current release to apply.
+// Other tests need a Raft log entry that is too new for this release to apply. This test checks
+// that their sample entry is still too new.
 func TestSimulatedFutureCommandNeedsHigherFeatureLevel(t *testing.T) {
 	if command.ProbeLevel <= Release {
 		t.Errorf("the probe is of level %d, this release has %d", command.ProbeLevel, Release)

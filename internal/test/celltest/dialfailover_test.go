@@ -332,8 +332,8 @@ func TestLockAndWatchSurviveOverloadedMember(t *testing.T) {
 	})
 }
 
-// A client's next write is not silently lost after an overloaded node refuses the client's attempt
-// to reconnect.
+// A write that is reported as successful is really stored, even if an overloaded node has just
+// refused the client's attempt to reconnect.
 func TestRefusedReconnectLosesNoWrite(t *testing.T) {
 	t.Parallel()
 	// The cell recognizes retries by their sequence number. If the client reused a number, the cell

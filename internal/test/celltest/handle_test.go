@@ -403,8 +403,8 @@ func TestHandlePoisonCancelsCallsAndReleasesLock(t *testing.T) {
 	})
 }
 
-// A handle that is tied to a fencing token (SetSequencer) fails with ErrStaleSequencer once the
-// token's lock is released.
+// A program can open a key and attach a lock's fencing token to the open key. Reads and writes
+// through the open key must fail once the lock is released.
 func TestHandleCallsFailWithStaleFencingToken(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
@@ -459,8 +459,8 @@ func TestHandleCallsFailWithStaleFencingToken(t *testing.T) {
 	})
 }
 
-// A waiting Acquire fails with ErrStaleSequencer if the fencing token given to SetSequencer becomes
-// stale during the wait.
+// A request for lock B can be made conditional on the fencing token of lock A. The request must
+// fail if A is released while the request is waiting.
 func TestWaitingAcquireFailsWithStaleFencingToken(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
@@ -605,8 +605,8 @@ func TestHandleSurvivesRaftLeaderCrash(t *testing.T) {
 	})
 }
 
-// If the cell is unreachable, closing the handle of an ephemeral key returns ErrUncertain, and the
-// key is still deleted once the network heals.
+// An ephemeral key is deleted when the last client that has opened it closes it. If that client
+// closes the key during a network partition, the key is deleted after the partition ends.
 func TestUncertainHandleCloseCompletesLater(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

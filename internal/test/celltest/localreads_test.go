@@ -140,10 +140,12 @@ func TestPartitionedMembersServeNoStaleCachedReads(t *testing.T) {
 	}
 }
 
-// When a cell's only voter restarts and immediately overwrites a key, a partitioned nonvoter never
-// returns the old value from its cache after that write has succeeded.
+// A non-voting node that caches reads never returns an outdated value, even if that node is
+// partitioned and the Raft leader restarts.
 func TestNonvoterCacheIsNotStaleAfterVoterRestart(t *testing.T) {
 	t.Parallel()
+	// The restarted leader overwrites the key immediately. The write must not succeed while the
+	// nonvoter may still serve the old value from its cache.
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		i := cell.Add(func(o *chubby.Options) { o.Nonvoter = true })
 		cell.Skew(i, -10_000)
@@ -178,10 +180,12 @@ func TestNonvoterCacheIsNotStaleAfterVoterRestart(t *testing.T) {
 	}, local)
 }
 
-// A member that was removed while partitioned never serves an outdated value from its cache, even
-// if the cell's only voter restarts and writes immediately.
+// A node that caches reads never returns an outdated value after being removed from the cell during
+// a network partition.
 func TestRemovedMemberServesNoStaleCachedReads(t *testing.T) {
 	t.Parallel()
+	// The only voter also restarts and overwrites the key immediately. The write must not succeed
+	// while the removed node may still serve the old value from its cache.
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		i := cell.Add(func(o *chubby.Options) { o.Nonvoter = true })
 		gone := cell.Node(i)
