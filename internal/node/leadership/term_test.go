@@ -10,8 +10,7 @@ import (
 	"github.com/chubbygo/chubby/internal/test/allocs"
 )
 
-// When a Raft leader asks a voter whether it is still the leader, the voter says yes only if both
-// are in the same Raft term.
+// A voter confirms a Raft leader's leadership only if both nodes are in the same Raft term.
 func TestVoterConfirmsOnlyCurrentTerm(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		term := n.Raft.CurrentTerm()
@@ -27,8 +26,7 @@ func TestVoterConfirmsOnlyCurrentTerm(t *testing.T) {
 	})
 }
 
-// A node reports that it is the Raft leader only for the current Raft term, and stops doing so once
-// it steps down.
+// A node no longer considers itself the Raft leader once its term as leader has ended.
 func TestNodeConsidersItselfLeaderOnlyInCurrentTerm(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		for number, want := range map[uint64]bool{n.Raft.CurrentTerm(): true, n.Raft.CurrentTerm() + 1: false} {
@@ -44,8 +42,8 @@ func TestNodeConsidersItselfLeaderOnlyInCurrentTerm(t *testing.T) {
 	})
 }
 
-// Whatever bytes a peer sends as its description during bootstrap, the parser never panics or
-// allocates excessively, and its only error is wire.ErrMessage.
+// When a peer sends a malformed response during bootstrap, the JSON parser returns an error instead
+// of panicking or exhausting memory.
 func FuzzParseFoundAnswer(f *testing.F) {
 	f.Add([]byte(`{"Cell":"local","ID":"a","Server":"a.1","Peers":["a"],"Founded":{"Epoch":1,"Servers":[]}}`))
 	f.Fuzz(func(t *testing.T, b []byte) {

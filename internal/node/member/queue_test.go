@@ -57,9 +57,9 @@ func TestFullQueueRefusesWritesButNotCloses(t *testing.T) {
 	})
 }
 
-// A member frees a write's space in its queue of pending writes as soon as it returns the result,
-// so that the caller's next write is not refused for lack of room.
+// A finished write immediately stops counting toward a node's limit on pending writes.
 func TestCompletedWriteFreesQueueSpaceImmediately(t *testing.T) {
+	// Otherwise the caller's next write could be refused for lack of room.
 	synctest.Test(t, func(t *testing.T) {
 		n := found(t, Config{}, "n0")[0]
 		newCaller(t, n)

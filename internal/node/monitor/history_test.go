@@ -11,9 +11,11 @@ import (
 	"unsafe"
 )
 
-// When lock events flood a node's history of the last hour, the history stays within its memory
-// limit and still keeps cluster events, such as a change of Raft leader.
+// The list of recent events that a node keeps for operators stays within a fixed memory limit,
+// however often locks change hands.
 func TestHistoryStaysWithinMemoryBound(t *testing.T) {
+	// A flood of events about locks must not push out events about the cell, such as a change of
+	// Raft leader.
 	synctest.Test(t, func(t *testing.T) {
 		l := New(Config{Logger: slog.New(slog.DiscardHandler)})
 		l.CellHistory.addEvent(Event{Kind: Led, Who: "a"})

@@ -21,9 +21,10 @@ func (withoutLocks) LocksFor(context.Context, string, *wire.LocksCall) (*wire.Lo
 	return nil, errors.ErrUnsupported
 }
 
-// A member never keeps a client subscribed to the events of another user's session, even if the
-// client subscribed before that session was created.
+// A client that is authenticated as one user cannot receive notifications about another user's
+// session.
 func TestClientsSubscribeOnlyToTheirOwnSessions(t *testing.T) {
+	// This also holds if the client subscribed to a session ID before that session was created.
 	log := slog.New(slog.DiscardHandler)
 	m := withoutLocks{member.New(member.Config{Life: life.New(log, func() {}), Logger: log})}
 	machine := state.NewMachine(state.New("test", 1))

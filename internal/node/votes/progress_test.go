@@ -63,9 +63,10 @@ func TestNonvoterIsPromotedOnlyIfLessThanASecondBehind(t *testing.T) {
 	}
 }
 
-// The Raft leader promotes a previously slow nonvoter only after that nonvoter has stored a new log
-// entry, which proves that its disk works.
+// The Raft leader does not promote a nonvoter to voter until the nonvoter has proved that it can
+// store new log entries.
 func TestSlowNonvoterMustPassDiskTest(t *testing.T) {
+	// The nonvoter in this test was slow in earlier rounds of the disk test.
 	cell := tableOf("TTTs", testRules(false, 0))
 	m := &cell.Members[3]
 	m.maxLate, m.Match = 2, 10

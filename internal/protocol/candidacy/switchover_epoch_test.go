@@ -5,9 +5,11 @@ import (
 	"time"
 )
 
-// If the cell is recreated during a manual change of leader (switchover), the switchover recognizes
-// the new leader and succeeds, although the counter in the fencing tokens has started over.
+// A request to move the application's leadership to another replica reports success even if that
+// replica takes over in a newly bootstrapped cell.
 func TestSwitchoverSeesLeaderOfNewCell(t *testing.T) {
+	// Lock generations start over in a new cell, so the new leader can have the same generation as
+	// the old leader.
 	w := switchover{from: Lock{Leader: 1, Name: "a", Generation: 7}, invited: true}
 	next, err := w.judge(&Election{Lock: Lock{Leader: 2, Name: "b", Generation: 7}}, time.Time{})
 	if next != finish || err != nil {

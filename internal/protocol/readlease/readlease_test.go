@@ -61,9 +61,11 @@ func TestVotesWaitForPromisedLease(t *testing.T) {
 	})
 }
 
-// A voter refuses the Raft leader a lease for local reads if the voter is busy casting a vote, the
-// leader's term is outdated, or the lease is too long.
+// The Raft leader can serve reads alone while voters promise not to elect another leader. A voter
+// refuses to make a promise that it might not keep.
 func TestVoterRefusesUnsafeReadLeases(t *testing.T) {
+	// The voter refuses while it is casting a vote, if the promise would last too long, and if the
+	// leader's term is outdated.
 	synctest.Test(t, func(t *testing.T) {
 		tr := New(clock.Time())
 		decided, err := tr.Vote(t.Context())

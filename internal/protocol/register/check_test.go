@@ -106,8 +106,8 @@ func TestStoreCheckDetectsNonAtomicCompareAndSwap(t *testing.T) {
 	}
 }
 
-// A node makes trial writes to an external store, such as S3, before relying on the store. These
-// writes do not overwrite what another node writes meanwhile.
+// Two nodes can share one value in a store such as S3. When one node tests the store with trial
+// writes, it never overwrites the other node's concurrent update.
 func TestStoreCheckKeepsValueWrittenByAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, n := new(store), 0
@@ -123,9 +123,11 @@ func TestStoreCheckKeepsValueWrittenByAnotherNode(t *testing.T) {
 	})
 }
 
-// A node checks that a store such as S3 rejects conditional writes with a wrong ETag. The ETag that
-// the node makes up looks like the real ETag, but differs.
+// Given a version string such as an S3 ETag, the wrongVersion function returns a different string
+// in the same format.
 func TestWrongVersionDiffersButLooksValid(t *testing.T) {
+	// A node uses the result to check that a store rejects conditional writes with a wrong version.
+	// A malformed version might be rejected for its format alone.
 	for v, want := range map[string]string{"7": "1", "11": "12", `"d41d8f"`: `"d41d81"`, "-": "-1"} {
 		if got := wrongVersion(v); got != want {
 			t.Errorf("wrongVersion(%q) = %q, want %q", v, got, want)

@@ -86,8 +86,8 @@ func TestComponentMayFillPathLimit(t *testing.T) {
 	}
 }
 
-// When a path uses a file as if it were a directory, the error names that file and suggests
-// deleting it.
+// If creating the chubby key /a/b fails because /a is not a directory, the error names /a and
+// suggests deleting that key.
 func TestNotADirectoryErrorNamesTheFile(t *testing.T) {
 	err := ResultError("p", &command.Result{Code: command.NotDir, Path: "/file"})
 	if !errors.Is(err, fault.ErrNotDir) || !strings.Contains(err.Error(), "/file is a file") || !strings.Contains(err.Error(), "delete") {

@@ -40,8 +40,8 @@ func vote(t *testing.T, v *Voter, id, self raft.ServerID, term uint64, last Posi
 	return ok
 }
 
-// A newly added node gets the tiebreaking vote of a two-node cell only if its Raft log is known to
-// contain every committed entry.
+// An external store that acts as a cell's third Raft voter does not vote for a newly added node
+// that may lack committed entries.
 func TestWitnessVotesForUnknownNodeOnlyIfLogIsComplete(t *testing.T) {
 	// The witness casts the tiebreaking vote. Its record lists nodes a and b, but not c.
 	const c = raft.ServerID("c.1")
@@ -85,8 +85,9 @@ func TestWitnessRefusesRolledBackDisk(t *testing.T) {
 	}
 }
 
-// If a node is accidentally cloned and the clone wins the tiebreaking vote of a two-node cell, the
-// original node loses that vote.
+// A two-node cell uses an external store, such as S3, as a third Raft voter. Once the store votes
+// for an accidental clone of the Raft leader, the original stops counting the store toward its
+// quorum.
 func TestCloneStopsOriginalFromRunningAlone(t *testing.T) {
 	for _, term := range []uint64{2, 3} {
 		r, id, va, _ := found(t)
@@ -102,9 +103,10 @@ func TestCloneStopsOriginalFromRunningAlone(t *testing.T) {
 	}
 }
 
-// A new cell may overwrite another cell's data in the witness store only if both cells have the
-// same name, both run without disks, and the other cell is older.
+// A two-node cell keeps a third Raft vote in an external store, such as S3. Only the cell's
+// replacement may overwrite that record, and only if neither cell has disks.
 func TestOnlyNewerDisklessCellMayTakeOverWitnessStore(t *testing.T) {
+	// A replacement is a newer cell with the same name.
 	for _, c := range []struct {
 		old, next Lineage
 		takes     bool

@@ -29,9 +29,10 @@ func TestWitnessVotesOncePerTermAndOnlyForUpToDateNode(t *testing.T) {
 	}
 }
 
-// In a two-node cell, the witness acknowledges a log entry only if the follower has stored it too,
-// or if the witness has allowed the Raft leader to continue alone.
+// In a two-node cell, an entry commits only when both nodes have stored it, unless an external
+// arbiter has allowed the Raft leader to continue without the follower.
 func TestWitnessAcksEntryOnlyIfReplicatedOrLeaderIsAlone(t *testing.T) {
+	// The arbiter is the witness, whose acknowledgement completes the quorum.
 	const w, term = "witness/1", 5
 	alone := Grant{Witness: w, Term: term, Alone: true, Acked: 8}
 	held, over := alone, alone
@@ -72,8 +73,8 @@ func TestWitnessAcksEntryOnlyIfReplicatedOrLeaderIsAlone(t *testing.T) {
 	}
 }
 
-// A follower that goes down twice in one Raft term does not count as caught up while it still lacks
-// entries from the first outage.
+// The Raft leader of a two-node cell does not forget which entries the follower missed during one
+// outage when a second outage begins.
 func TestFollowerMustCatchUpOnAllOutagesOfTheTerm(t *testing.T) {
 	// During the first outage, the Raft leader commits up to index 9 with the witness's vote.
 	var g Grant
