@@ -87,8 +87,8 @@ func TestLeaseIsMeasuredFromWhenRenewalWasSent(t *testing.T) {
 	})
 }
 
-// If a lock is granted after the caller's lease has run out locally, Lock waits for the lease to be
-// renewed before it returns.
+// A client must renew its session regularly to keep its locks. While a renewal is overdue, Lock
+// does not report success, even if the cell has granted the lock.
 func TestLockGrantedAfterLeaseRanOutWaitsForRenewal(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		set := newSessionSet(n, n.cell, endListener(nil))
@@ -128,8 +128,8 @@ func TestClientDiscardsSessionOfReplacedCell(t *testing.T) {
 	})
 }
 
-// When a session expires, the Client clears that session's cache before it asks the cell to close
-// the session, so that it cannot serve stale data afterwards.
+// The cell keeps a client's cached values up to date only while the client's session is open. A
+// client therefore empties its cache before closing a session that has timed out.
 func TestExpiredSessionClearsCacheBeforeClosingInCell(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, clock *hook.JumpClock) {
 		cacheDropped, closed := make(endListener), make(chan SessionID, 1)

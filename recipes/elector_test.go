@@ -70,8 +70,8 @@ func TestElectorFailsOverOnCloseAndCrash(t *testing.T) {
 	})
 }
 
-// A recipes.Elector, which runs for application leader in the background, keeps retrying after the
-// cell rejects its request, and leads once the cause is fixed.
+// The leader-election helper recipes.Elector keeps retrying after an error from the cell, and
+// becomes the application leader once the cause is fixed.
 func TestElectorRetriesRefusedCampaign(t *testing.T) {
 	// The cell rejects the path /jobs/leader while /jobs is a file instead of a directory.
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {

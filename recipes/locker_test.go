@@ -102,8 +102,8 @@ func TestLockerRejectsInvalidArguments(t *testing.T) {
 	})
 }
 
-// A Locker skips a job that is due while the cell has no quorum, and does not start that run late
-// when quorum returns.
+// A cron job guarded by recipes.Locker is skipped, not postponed, if the cell has no quorum at the
+// scheduled time.
 func TestLockerSkipsJobWithoutQuorum(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")

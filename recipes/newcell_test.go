@@ -67,8 +67,8 @@ func TestGroupWatchYieldsMemberOfNewCell(t *testing.T) {
 	})
 }
 
-// After the cell is replaced, a process that joined a recipes.Group in the old cell cannot
-// overwrite the metadata of a process that joined the new cell under the same ID.
+// In the service registry recipes.Group, a process that registered before the cell lost all its
+// data cannot overwrite a newer registration of the same name.
 func TestStaleGroupMemberCannotOverwriteMemberOfNewCell(t *testing.T) {
 	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {
 		remote, err := recipes.NewGroup(cell.Dial(), "/svc/web")
@@ -83,8 +83,8 @@ func TestStaleGroupMemberCannotOverwriteMemberOfNewCell(t *testing.T) {
 	})
 }
 
-// A run-once job (Locker.Run) that has succeeded is not repeated when an older attempt, still
-// running from before the cell lost its data, finally fails.
+// When a cron job guarded by recipes.Locker fails after the cell has been replaced, the job's
+// cleanup does not erase the new cell's record of a successful run.
 func TestFailedJobOfOldCellDoesNotCauseRerunInNewCell(t *testing.T) {
 	// A failed run deletes its record of the run, so that the job can be retried. It must not
 	// delete the record that the successful run wrote at the same path in the new cell.

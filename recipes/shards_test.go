@@ -196,8 +196,8 @@ func TestShardsKeepOneOwnerThroughFaults(t *testing.T) {
 	}, noGrace)
 }
 
-// If a worker's function returns an error, Shards.Run returns that error and the other worker takes
-// over the failed worker's share of the work.
+// When recipes.Shards divides work between two processes and one process stops with an error, the
+// remaining process takes over all the work.
 func TestShardsRunHandsOverShardsOnError(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()

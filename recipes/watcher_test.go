@@ -52,8 +52,8 @@ func TestWatcherUpdateNotifiesOtherWatchers(t *testing.T) {
 	wantErr(t, err, chubby.ErrBadOptions)
 }
 
-// When a process fails to notify other processes of a change because the cell is down,
-// recipes.Watcher resends the notification in the background until the cell recovers.
+// A change notification sent through recipes.Watcher while the cell has no quorum still reaches the
+// other processes once the cell recovers.
 func TestWatcherUpdateIsDeliveredAfterOutage(t *testing.T) {
 	// Update itself must not wait for the cell: it returns ErrUncertain quickly.
 	if testing.Short() {

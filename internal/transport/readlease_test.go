@@ -12,10 +12,11 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// Followers let the Raft leader serve reads on its own by promising not to vote for a short time. A
-// node delays voting until that time is over.
+// A follower that has granted the Raft leader a read lease does not vote in a Raft election until
+// that lease expires.
 func TestVotesWaitForReadLeases(t *testing.T) {
-	// The promise also keeps a node from requesting votes.
+	// A read lease is a promise not to vote, which lets the Raft leader serve reads on its own. The
+	// promise also keeps a node from requesting votes.
 	synctest.Test(t, func(t *testing.T) {
 		net, clock := memnet.New(), clock.Time()
 		theirs, ours := readlease.New(clock), readlease.New(clock)

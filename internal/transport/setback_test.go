@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The Raft leader reports a follower as rolled back when the follower has lost entries that it
-// acknowledged, unless another leader could have legitimately removed them.
+// The Raft leader can tell a follower that has lost data from a follower whose uncommitted log
+// entries were removed by another Raft leader.
 func TestLeaderDistinguishesRollbackFromLogTruncation(t *testing.T) {
 	p := &peer{t: new(Transport)}
 	p.recordSend(&raft.AppendEntriesRequest{Term: 3})

@@ -13,8 +13,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A client that waits for a TLS handshake at two members continues with the first member to
-// respond, and drops the other connection.
+// A client that dials two nodes in parallel keeps the connection to the node that responds first,
+// and closes the other connection.
 func TestClientKeepsOnlyFirstHandshakeThatStarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()

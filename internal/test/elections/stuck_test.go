@@ -116,9 +116,10 @@ func TestEvictedLeaderThatKeepsRunningIsReported(t *testing.T) {
 	})
 }
 
-// When key names are hidden, the HTTP status pages omit the election's path from their warning
-// about an application leader that ignores cancellation.
+// Warnings on a node's HTTP status pages do not reveal the path passed to RunLeader if the operator
+// has chosen to keep paths private.
 func TestStuckLeaderWarningOmitsHiddenElectionPath(t *testing.T) {
+	// The warning is about an application leader that keeps running after its context is cancelled.
 	run(t, "", 1, withDir, func(s *stage) {
 		node := s.cell.Node(0)
 		cancel, _ := s.startStuck(node.Client, ordered(0))
@@ -149,9 +150,10 @@ func TestLivezRefusesInvalidStuckLimit(t *testing.T) {
 	})
 }
 
-// Metrics identify a RunLeader election by the same hash in every process, even in a process that
-// is configured to keep the election's name secret.
+// All replicas label their RunLeader metrics with the same hash of the lock's path, so that a
+// dashboard can group the replicas.
 func TestElectionMetricsSharePathHash(t *testing.T) {
+	// The remote client shows the path next to the hash. The node hides the path.
 	run(t, "", 1, withDir, func(s *stage) {
 		node, client := s.cell.Node(0), s.cell.Dial()
 		s.start(client, "remote", healthy, nil)

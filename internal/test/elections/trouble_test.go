@@ -98,8 +98,8 @@ func TestStatusPageReportsElectionWithoutLeader(t *testing.T) {
 	})
 }
 
-// A remote client's metrics show whether it leads and how often it has won, for at most 100
-// elections.
+// A process that calls RunLeader without being a member of the cell still exports metrics that show
+// whether the process is the application leader.
 func TestRemoteCandidatesExportElectionMetrics(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		const leading, wins = "chubby_election_leading" + labels, "chubby_election_wins_total" + labels

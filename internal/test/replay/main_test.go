@@ -38,8 +38,8 @@ func runChecks(t *testing.T, own []string, testFlags ...string) (string, error) 
 	return string(out), err
 }
 
-// Under the replay tool, two processes that run the same tests with the same seeds produce
-// identical execution traces.
+// The replay command makes concurrent Go tests reproducible: two runs with the same random seed
+// schedule their goroutines in the same order.
 func TestSameSeedProducesSameTrace(t *testing.T) {
 	out, err := runChecks(t, []string{"-twice"}, "-count=4", "-run=TestCases")
 	if err != nil || strings.Contains(out, "may not repeat") {
