@@ -19,7 +19,7 @@ func describeRepeat(test, countFlag string, seed uint64) string {
 	command += fmt.Sprintf(" -run '%s$' -%s 1 -seed %d", test, countFlag, seed)
 	flag.Visit(func(f *flag.Flag) {
 		switch f.Name {
-		case "cells", "fleets", "seed", "budget", "artifacts", "live":
+		case "cells", "fleets", "seed", "budget", "reports", "live":
 		default:
 			if !strings.HasPrefix(f.Name, "test.") {
 				command += fmt.Sprintf(" -%s='%s'", f.Name, f.Value)
