@@ -155,3 +155,55 @@ func TestReplicasJoiningTwoZonesGainVoteBeforeBothAreReady(t *testing.T) {
 		}
 	}, expectThree, zones.setZone)
 }
+
+// A cell keeps its data in a rolling update that kills the old replicas, even if all new replicas
+// start in one availability zone.
+func TestRollingUpdateIntoOneZoneKeepsQuorum(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	// Five replicas vote at first. Zone a has all the votes that it may have, so the cell cannot
+	// promote the new replicas. It must demote the dead voters instead.
+	const zones zoneLayout = "abcab" + "aaa"
+	inBubble(t, 5, func(t *testing.T, cell *chubbytest.Cell) {
+		mustSet(t, cell.Leader(), "/kept", "")
+		for _, old := range []int{4, 3, 0} {
+			// The deadline is shorter than AutoReplace, after which the dead voter is gone anyway.
+			if err := cell.Node(cell.Add()).WaitReady(within(t, 20*time.Second)); err != nil {
+				t.Fatal(err)
+			}
+			cell.Crash(old)
+		}
+		if _, err := cell.Node(2).Get(within(t, 10*time.Second), "/kept"); err != nil {
+			t.Errorf("read after the update: %v", err)
+		}
+	}, expectThree, zones.setZone)
+}
+
+// If two of five voters have just died, WaitReady on a new replica returns only when the cell can
+// survive another crash, even if that replica gets no vote.
+func TestReplicaInFullZoneWaitsForDemotionOfDeadVoters(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	const zones zoneLayout = "abcab" + "a"
+	inBubble(t, 5, func(t *testing.T, cell *chubbytest.Cell) {
+		mustSet(t, cell.Leader(), "/kept", "")
+		added := cell.Node(cell.Add())
+		// The new replica's trial ends after 10 s. The Raft leader has noticed the crashes by then,
+		// but demotes a voter only after 2 s.
+		time.Sleep(9 * time.Second)
+		leader := cell.Leader().Status().ID
+		for _, pair := range [][]int{{3, 0}, {4, 1}} { // one follower each from zones a and b
+			if fmt.Sprint("n", pair[0]) == leader {
+				pair = pair[1:]
+			}
+			cell.Crash(pair[0])
+		}
+		if err := added.WaitReady(within(t, time.Minute)); err != nil {
+			t.Fatal(err)
+		}
+		cell.Crash(2)
+		if _, err := added.Get(within(t, 10*time.Second), "/kept"); err != nil {
+			t.Errorf("read after the third crash: %v", err)
+		}
+	}, expectThree, zones.setZone)
+}
