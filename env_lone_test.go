@@ -8,8 +8,9 @@ import (
 )
 
 // LoadEnv warns that every replica would elect itself if no peers, join address or data directory
-// are set. LoadDialEnv, for remote clients, gives no such warning.
+// are set.
 func TestLoadEnvWarnsThatEveryReplicaWouldElectItself(t *testing.T) {
+	// LoadDialEnv, for remote clients, gives no such warning.
 	node := func() error { _, err := LoadEnv(); return err }
 	client := func() error { _, err := LoadDialEnv(); return err }
 	for _, tt := range []struct {

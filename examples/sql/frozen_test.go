@@ -27,7 +27,7 @@ func frozenGuard(bounded bool) *sqlfence.Guard {
 	return sqlfence.New("local", "/payer")
 }
 
-// TestMain runs the tests. In a child process, it instead acts as the old leader of
+// TestMain runs the tests or, in a child process, acts as the old leader of
 // TestFrozenLeaderBlocksSuccessorOnlyIfUnbounded.
 func TestMain(m *testing.M) {
 	source := os.Getenv("OLD_LEADER_SOURCE")

@@ -10,7 +10,8 @@ import (
 	"github.com/chubbygo/chubby/contrib/witness/witnesstest"
 )
 
-// The witness (tiebreaker) stored in SQL passes the conformance suite on each real database.
+// A SQL database passes the standard tests for an external store that acts as the tie-breaker of a
+// two-node cell.
 func TestSQLWitnessPassesConformance(t *testing.T) {
 	// This test is in examples/sql because this module has the database drivers.
 	for name, d := range databases(t) {

@@ -107,9 +107,11 @@ func forDoAndCheck(t *testing.T, test func(t *testing.T, server *fakePostgres, g
 	}
 }
 
-// Of many goroutines that start fenced transactions through one Guard, only one waits for the
-// database's row lock, while the rest wait inside the process.
+// Goroutines that check the same fencing token in SQL queue inside their process instead of piling
+// up as blocked transactions in the database.
 func TestOnlyOneGoroutinePerGuardWaitsForRowLock(t *testing.T) {
+	// Each fenced transaction locks the row that stores the newest token. A Guard lets only one of
+	// its goroutines wait for that row.
 	forDoAndCheck(t, func(t *testing.T, server *fakePostgres, g *Guard, fenced fencedCall) {
 		finish := make(chan struct{})
 		work := func(*sql.Tx) error { <-finish; return nil }

@@ -52,8 +52,8 @@ func TestReaderKeepsFirstError(t *testing.T) {
 	}
 }
 
-// A Reader never panics on any input, and the values that it accepts encode back to the bytes that
-// it consumed.
+// The binary decoder never panics on any input, and encoding a decoded value gives back the
+// original bytes.
 func FuzzReader(f *testing.F) {
 	f.Add([]byte{0, 1, 2, 3, 4, 5, 6}, []byte("a\x01123412345678\x81\x01\x02ab\x01cd"))
 	f.Add([]byte{4, 0}, []byte("\x80\x00a"))

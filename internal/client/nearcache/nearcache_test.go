@@ -97,9 +97,11 @@ func fill(t *testing.T, k *Cache, path string) {
 	t.Fatalf("%s is never kept", path)
 }
 
-// A client's cache stops contacting the Raft leader while nobody reads from the cache, and resumes
-// at the next read.
+// A client's cache of keys causes no network traffic once the application has stopped reading from
+// the cache.
 func TestIdleCacheStopsRenewingItsLease(t *testing.T) {
+	// While in use, the cache keeps renewing a lease with the Raft leader. Each round checks that
+	// the renewals stop, and that the next read starts them again.
 	inBubble(t, func(t *testing.T, k *Cache, l *leader) {
 		for round := range 3 {
 			fill(t, k, "/f")

@@ -33,8 +33,8 @@ func TestCheckLiteralRefusesShellSyntax(t *testing.T) {
 	}
 }
 
-// A mistyped variable name gets the intended name as a suggestion, and an unrelated name gets no
-// suggestion.
+// chubby suggests a correction for an unknown environment variable only if the name resembles a
+// real setting, as CHUBBY_ADDR resembles CHUBBY_ADDRS.
 func TestNearMissSuggestsOnlySimilarNames(t *testing.T) {
 	names := []string{"ADDRS", "CELL", "SECRET_FILE", "KEY", "CA", "PEERS", "TIMEOUT"}
 	for typed, want := range map[string]string{

@@ -34,8 +34,8 @@ func TestReportCountsJustCrashedRaftLeaderAsFailed(t *testing.T) {
 	}
 }
 
-// The health report shows an error from the witness (the external store that casts the third vote)
-// as soon as the error occurs.
+// The health report of a two-node cell immediately shows an error from the external store that the
+// cell uses as a tie-breaker.
 func TestReportShowsWitnessErrorImmediately(t *testing.T) {
 	f := twoNodes()
 	for i := range 2 {

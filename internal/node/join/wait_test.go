@@ -7,9 +7,10 @@ import (
 	"time"
 )
 
-// When eight nodes start together, the node with the highest ID waits for the other seven to create
-// the cell, because a cell has at most seven voters.
+// When eight nodes start together, the seven with the lowest IDs are chosen to bootstrap the cell,
+// and the eighth waits to join them.
 func TestEighthNodeWaitsForOtherSevenToBootstrap(t *testing.T) {
+	// A cell has at most seven voters.
 	round := map[string]Heard{"z:1": silence}
 	addrs := []string{"z:1"}
 	for _, id := range "abcdefgh" {

@@ -55,9 +55,11 @@ func keeps(t *testing.T, term *Term, member raft.ServerID) *wire.CacheAnswer {
 	return a
 }
 
-// Before the Raft leader hands over leadership, it waits until every member has emptied its read
-// cache or that cache has expired.
+// A transfer of Raft leadership waits until no node can still serve reads from values that it
+// cached under the old Raft leader.
 func TestHandoverWaitsForMemberCachesToEmpty(t *testing.T) {
+	// Such values could become stale as soon as the new leader accepts a write. Each member either
+	// confirms that it has emptied its cache, or the leader waits until that cache expires.
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		session := lead.session(sessionLease, true)
 		if _, err := term.Cache(t.Context(), "n0", wire.KindCacheFill, &wire.CacheCall{Session: session, Path: "/f"}); err != nil {
@@ -94,8 +96,8 @@ func TestHandoverWaitsForMemberCachesToEmpty(t *testing.T) {
 	})
 }
 
-// A node needs the Raft leader's permission to cache a key's value. The leader gives no such
-// permission while transferring leadership to another node.
+// The Raft leader gives no node permission to cache a key's value while a transfer of Raft
+// leadership is in progress.
 func TestNoCacheGrantDuringHandover(t *testing.T) {
 	// This includes requests that arrived before the transfer began.
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {

@@ -90,9 +90,9 @@ func TestTransferChecksTargetsDiskSpace(t *testing.T) {
 	})
 }
 
-// A membership change waits for the running change, and after a timeout fails with a retryable
-// error that names the running change.
+// A request to remove a node from the cell waits until an earlier membership change has finished.
 func TestMembershipChangesRunOneAtATime(t *testing.T) {
+	// If the wait times out, the request fails with a retryable error that names the earlier change.
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		term := lead.term.Load()
 		gone := b.nodes[0]

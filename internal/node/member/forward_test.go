@@ -11,9 +11,11 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// A write that waits for a client's cached copy to expire does not delay the other writes that a
-// follower forwarded in the same batch.
+// When a follower forwards several writes to the Raft leader in one message, a blocked write does
+// not hold up the others.
 func TestBlockedCommandDoesNotDelayItsBatch(t *testing.T) {
+	// The write to /hot is blocked because a dead client has cached that key, and the write must
+	// wait until the cached copy expires.
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		w := newCaller(t, n)
 		w.set(t, "/hot", []byte("old"))

@@ -79,8 +79,8 @@ func TestMultipartResponseClosesItsSourceOnce(t *testing.T) {
 	}
 }
 
-// A client downloads a large response, such as a backup, in chunks. The node refuses invalid
-// requests, such as asking for a chunk while the previous one is still being fetched.
+// A node that sends a large response in chunks refuses invalid requests from the client, such as
+// asking for two chunks at once.
 func TestInvalidRequestsForResponsePartsAreRefused(t *testing.T) {
 	one, other := &cursorKind{"one", 1, 0}, &cursorKind{"other", 1, 0}
 	r, s, surplus := new(cursorTable), new(endless), new(endless)
