@@ -157,7 +157,8 @@ func leaderFirst(list []replicaProcess) []replicaProcess {
 	return list
 }
 
-// A cell of three keeps its quorum when three more replicas join and all crash 5 s later.
+// Adding three replicas that crash 5 s after starting does not cost a healthy three-node cell its
+// quorum.
 func TestCrashingNewReplicasCannotBreakQuorum(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -200,8 +201,8 @@ func TestNewReplicaIsReadyAfterRunningTenSeconds(t *testing.T) {
 	}
 }
 
-// A new replica normally takes 10 s to become a Raft voter and report that it is ready. The replica
-// shortens that delay if the application calls WaitReady with an earlier deadline.
+// A new replica shortens its usual 10 s wait to become a Raft voter if the application calls
+// WaitReady with an earlier deadline.
 func TestWaitReadyDeadlineGetsNewReplicaItsVoteSooner(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -228,8 +229,8 @@ func TestWaitReadyDeadlineGetsNewReplicaItsVoteSooner(t *testing.T) {
 	})
 }
 
-// When a voter dies, a newly joined replica takes over its vote within 4 s, so the cell keeps its
-// data while all three original replicas die one after another.
+// A three-node cell keeps its data when its replicas crash one at a time, each just after a
+// replacement has joined.
 func TestUnreachableVoterLosesVoteToNewReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -249,8 +250,8 @@ func TestUnreachableVoterLosesVoteToNewReplica(t *testing.T) {
 	})
 }
 
-// The cell demotes an unreachable Raft voter to a nonvoter. When that node is reachable again, the
-// cell promotes it back, even if the Raft leader has changed.
+// A node that was demoted to a nonvoter for being unreachable becomes a Raft voter again when it
+// reconnects.
 func TestDemotedVoterVotesAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -76,8 +76,8 @@ func TestNewRaftLeaderDoesNotCountUnreachableVoter(t *testing.T) {
 	}, calm)
 }
 
-// A two-node cell can use an external tie-breaker, called a witness. A rolling update that turns
-// the witness off loses no data, even if one node is already dead.
+// A rolling update that turns off a two-node cell's external tie-breaker loses no data, even if one
+// node is already dead.
 func TestDroppingWitnessKeepsDataWithReplicaDown(t *testing.T) {
 	// This happens during a rolling update that removes the Witness option.
 	synctest.Test(t, func(t *testing.T) {

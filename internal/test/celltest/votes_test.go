@@ -31,8 +31,8 @@ func awaitTrue(t *testing.T, most time.Duration, what string, ok func() bool) {
 	}
 }
 
-// The cell promotes spare replicas to Raft voters when existing voters become unreachable. Once the
-// unreachable replicas return, the cell goes back to its original set of voters.
+// When unreachable Raft voters reconnect, they get their votes back from the replicas that were
+// promoted to replace them.
 func TestReconnectedVotersRegainVotesFromReplacements(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -17,8 +17,7 @@ func hasVoters(want int) func(chubby.Status) bool {
 	}
 }
 
-// When a cell of two nodes and a witness has just gained a third voting node, the cell survives the
-// crash of any one of the three nodes.
+// A cell that has just grown from two voting nodes to three survives the crash of any one node.
 func TestPairGrowingToThreeSurvivesAnyCrash(t *testing.T) {
 	t.Parallel()
 	for _, lost := range []string{"leader", "follower", "new node", "leader, ahead of the follower"} {
@@ -65,9 +64,10 @@ func TestPairSurvivesLeaderCrashDuringNodeSwap(t *testing.T) {
 	}
 }
 
-// A two-node cell keeps its witness when AutoReplace replaces a dead node with a spare, so the cell
-// survives the Raft leader's crash afterwards.
+// A two-node cell that is set up to tolerate one crash can tolerate another after automatically
+// replacing the dead node with a standby node.
 func TestPairKeepsWitnessWhenSpareReplacesNode(t *testing.T) {
+	// The witness must keep its vote through the replacement, or the spare could not continue alone.
 	t.Parallel()
 	for at := time.Duration(0); at < 200*time.Millisecond; at += 70 * time.Millisecond {
 		inPair(t, func(t *testing.T, p testPair) {
@@ -106,8 +106,8 @@ func TestWitnessLosesVoteWhenNoNodeConfiguresIt(t *testing.T) {
 	})
 }
 
-// A two-node cell needs an external tie-breaker, but a three-node cell does not. A third node's
-// readiness check passes only after the cell has dropped the tie-breaker.
+// When a two-node cell with an external tie-breaker gains a third node, the new node reports ready
+// only after the tie-breaker has lost its vote.
 func TestWitnessLosesVoteBeforeThirdNodeIsReady(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
@@ -142,8 +142,8 @@ func TestThirdNodeIsUnreadyWhileLeaderRunsAlone(t *testing.T) {
 	})
 }
 
-// A cell that grows from two nodes to three survives a Raft leader crash as soon as the third node
-// reports ready, even if the external tie-breaker had stale data.
+// A node that joins a two-node cell does not report ready until the cell can survive a crash of the
+// Raft leader.
 func TestThirdNodeIsUnreadyWhileWitnessIsOutdated(t *testing.T) {
 	// Because the store refuses writes, the witness cannot record that the follower has caught up
 	// after the partition, and so would not vote for the follower.

@@ -70,9 +70,10 @@ func wantRefused(t *testing.T, w chubby.WitnessStatus) {
 	}
 }
 
-// A two-node cell tests an external store before using the store to break ties. A store that fails
-// the test is not tried again until the node that ran the test restarts.
+// After finding that an external store lacks atomic compare-and-swap, a two-node cell refuses to
+// use the store as a tie-breaker until a node restarts.
 func TestNonAtomicWitnessStoreIsRefusedUntilRestart(t *testing.T) {
+	// The node that has to restart is the node that tested the store.
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, oneByOne := new(oddStore), make(chan struct{}, 1)
@@ -98,9 +99,8 @@ func TestNonAtomicWitnessStoreIsRefusedUntilRestart(t *testing.T) {
 	})
 }
 
-// A two-node cell breaks ties through an external store, and first tests the store's
-// compare-and-swap. That test gives the right result even if the store allows only one write per
-// second.
+// A two-node cell correctly detects whether its external tie-breaking store supports
+// compare-and-swap, even if the store allows only one write per second.
 func TestThrottledWitnessStoreMustCompareVersions(t *testing.T) {
 	t.Parallel()
 	for _, compares := range []bool{false, true} {

@@ -226,8 +226,8 @@ func TestRollingUpdateAddsWitness(t *testing.T) {
 	})
 }
 
-// A two-node cell uses an external store, such as S3, as its tie-breaker. A node that is denied
-// write access to that store shows the error in its status.
+// In a two-node cell that uses an external store as a tie-breaker, a node's status shows an error
+// if the store denies that node write access.
 func TestNodeReportsMissingWriteAccessToWitness(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -60,8 +60,8 @@ func TestWitnessStatusNamesNodesWithNewestWrites(t *testing.T) {
 	})
 }
 
-// Both nodes of a two-node cell must be configured with the same external tie-breaker. A node that
-// restarts without that setting reports the mistake in its status.
+// If a two-node cell uses an external tie-breaker and one node restarts without that setting, the
+// node reports the mistake in its status.
 func TestStatusReportsMissingWitnessOption(t *testing.T) {
 	t.Parallel()
 	r, forgets := &register{}, false

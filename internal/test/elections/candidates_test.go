@@ -82,9 +82,10 @@ func TestPreemptedLeaderKeepsLockUntilItReturns(t *testing.T) {
 	})
 }
 
-// A candidate without read permission on the election's path can still become leader, and logs that
-// its Priority has no effect.
+// A replica that calls RunLeader can still become the application's leader when it lacks permission
+// to read the other replicas' priorities.
 func TestPriorityNeedsReadPermission(t *testing.T) {
+	// The replica also logs, once, that its own Priority has no effect.
 	run(t, "", 3, withDir, func(s *stage) {
 		c, ctx := s.cell.Node(0), s.Context()
 		s.must(errOf(c.SetACL(ctx, "/", chubby.ACLNames{Read: "readers", Write: "all", ChangeACL: "all"})))
