@@ -9,10 +9,11 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// A write succeeds after the crash of a client that cached the key, even if the Raft leader keeps
-// changing while the write waits for that cache to expire.
+// A client that crashes with a key in its cache does not block writes to that key forever, even if
+// the Raft leader keeps changing.
 func TestCrashedCacheDoesNotBlockWriteAcrossElections(t *testing.T) {
 	t.Parallel()
+	// A write waits until every cached copy of the key has been dropped or has expired.
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		writer, dead := cell.Dial(), caching(cell)
 		mustSet(t, cell.Leader(), "/f", "old")

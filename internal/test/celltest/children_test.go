@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// Children lists a large directory in order, from any starting point and during concurrent changes,
-// on the Raft leader, a follower and a remote client.
+// Listing thousands of keys returns each key once and in order, even while other keys are being
+// created and deleted.
 func TestChildrenListsInOrderDuringChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)

@@ -332,8 +332,8 @@ func TestLockAndWatchSurviveOverloadedMember(t *testing.T) {
 	})
 }
 
-// A write that is reported as successful is really stored, even if an overloaded node has just
-// refused the client's attempt to reconnect.
+// After a client has had trouble reconnecting, the cell does not mistake the client's next write
+// for a retry and silently drop that write.
 func TestRefusedReconnectLosesNoWrite(t *testing.T) {
 	t.Parallel()
 	// The cell recognizes retries by their sequence number. If the client reused a number, the cell

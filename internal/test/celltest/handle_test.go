@@ -346,8 +346,8 @@ func TestParseHandleAcceptsOnlyGenuineText(t *testing.T) {
 	})
 }
 
-// A Handle is an open key, much like an open file. Calling its Poison method aborts all pending
-// calls on the Handle and releases any lock acquired through the Handle.
+// The Poison method of a Handle (like a file descriptor, but for a key) aborts the Handle's pending
+// calls and releases the Handle's lock.
 func TestHandlePoisonCancelsCallsAndReleasesLock(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
@@ -403,8 +403,8 @@ func TestHandlePoisonCancelsCallsAndReleasesLock(t *testing.T) {
 	})
 }
 
-// A program can open a key and attach a lock's fencing token to the open key. Reads and writes
-// through the open key must fail once the lock is released.
+// In the key-value store, reads and writes that carry a lock's fencing token fail once that lock
+// has been released.
 func TestHandleCallsFailWithStaleFencingToken(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
@@ -459,8 +459,8 @@ func TestHandleCallsFailWithStaleFencingToken(t *testing.T) {
 	})
 }
 
-// A request for lock B can be made conditional on the fencing token of lock A. The request must
-// fail if A is released while the request is waiting.
+// A request for lock B that is conditional on lock A's fencing token fails if A is released while
+// the request is waiting.
 func TestWaitingAcquireFailsWithStaleFencingToken(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
@@ -544,8 +544,8 @@ func mustSetClient(t *testing.T, c *chubby.Client, path string) {
 	}
 }
 
-// A program can open a key much like a file, and gets a Handle. The Handle keeps working when the
-// Raft leader, on another node, crashes.
+// A Handle (like a file descriptor, but for a key) keeps working on a follower when the Raft leader
+// crashes.
 func TestHandleSurvivesRaftLeaderCrash(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -605,10 +605,11 @@ func TestHandleSurvivesRaftLeaderCrash(t *testing.T) {
 	})
 }
 
-// An ephemeral key is deleted when the last client that has opened it closes it. If that client
-// closes the key during a network partition, the key is deleted after the partition ends.
+// If a client gives up a temporary key during a network partition, the key is deleted once the
+// partition ends.
 func TestUncertainHandleCloseCompletesLater(t *testing.T) {
 	t.Parallel()
+	// An ephemeral key is deleted when the last Handle on the key is closed.
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Leader()
 		c := lead.Client
