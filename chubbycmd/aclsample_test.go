@@ -7,10 +7,11 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// A key's own permissions override those of its directory. After changing a directory's
-// permissions, the chubby acl command checks only the first 100 keys for such overrides.
+// When the "chubby acl" command changes the permissions of a large directory, the command warns
+// that some keys inside may keep their old permissions.
 func TestACLWithoutRecursionSamplesLargeTree(t *testing.T) {
-	// Without -r, a key that has its own access control lists is unaffected.
+	// Without -r, a key that has its own access control lists is unaffected. To stay fast, the
+	// command looks for such keys only among the first 100.
 	client, err := chubby.Dial(t.Context(), chubby.DialOptions{Addrs: []string{useCell(t)}})
 	if err != nil {
 		t.Fatal(err)

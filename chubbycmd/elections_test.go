@@ -39,8 +39,8 @@ func TestStatusNamesApplicationLeader(t *testing.T) {
 	o.sees(0, "status", "\nleader ", " a leads /jobs  ", "nobody stands by")
 }
 
-// If the leader has published no value, chubby leader prints an empty line on stdout and the
-// leader's name on stderr.
+// The "chubby leader" command names the winner of an application's election on stderr if the winner
+// published no data, such as an address, to print on stdout.
 func TestLeaderWithoutValueIsNamedOnStderr(t *testing.T) {
 	t.Parallel()
 	o := operate(t, 1, false, listenAnywhere, func(o *chubby.Options) { o.SessionLease = time.Minute })

@@ -129,8 +129,8 @@ type fullDisk struct{}
 
 func (fullDisk) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
-// If stdout is on a full disk, a chubby command exits with the code for "outcome unknown", because
-// its change may already have been applied.
+// If the chubby command-line tool cannot print its result, the exit code tells scripts that the
+// requested operation may still have succeeded.
 func TestUnwritableOutputExitsAsUncertain(t *testing.T) {
 	useCell(t)
 	for _, args := range []string{

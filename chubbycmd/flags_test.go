@@ -6,9 +6,10 @@ import (
 	"testing"
 )
 
-// Every flag rejects an empty value, because treating the flag as absent would change the command's
-// meaning.
+// The chubby command-line tool reports an error if any flag is given an empty value, such as an
+// unset shell variable.
 func TestEmptyFlagIsRefused(t *testing.T) {
+	// Ignoring the empty flag would silently change what the command does.
 	bare(t)
 	for _, k := range allCommands() {
 		k.flagSet(nil).VisitAll(func(f *flag.Flag) {

@@ -137,9 +137,10 @@ func TestServeExitCodeTellsIfRestartHelps(t *testing.T) {
 	}
 }
 
-// chubby serve refuses a directory with unrelated files, unless the directory already has the
-// node's data.
+// The "chubby serve" command refuses to start a new node in a data directory that contains
+// unrelated files.
 func TestServeRefusesDirectoryWithForeignFiles(t *testing.T) {
+	// Unrelated files are accepted once the directory also holds a node's data (log.db).
 	dir := t.TempDir()
 	secret := write(t, filepath.Join(dir, "secret"), credential.NewSecret())
 	write(t, filepath.Join(dir, ".profile"), "")

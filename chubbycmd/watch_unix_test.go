@@ -15,10 +15,10 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// The chubby watch command can run a user's script whenever a key changes. Stopping the command
-// also stops the script and the script's child processes.
+// Terminating the "chubby watch" command also terminates the user's script that the command is
+// running, including the script's child processes.
 func TestStoppingWatchStopsItsProgram(t *testing.T) {
-	// The script must also get time to clean up.
+	// The command runs the script whenever the key changes. The script must get time to clean up.
 	useCell(t)
 	if code, _, errs := typed(t, "", "set", "/a", "b"); code != 0 {
 		t.Fatal(errs)

@@ -130,9 +130,10 @@ func TestNodeWithoutQuorumRunsButIsNotReady(t *testing.T) {
 	})
 }
 
-// A node with a fault that no restart can fix passes /livez but fails /running, so Kubernetes marks
-// the pod as not ready instead of restarting it.
+// A node that has been removed from its cell fails the HTTP readiness probe but passes the liveness
+// probe, so Kubernetes does not restart the pod.
 func TestStoppedMemberIsLiveButNotRunning(t *testing.T) {
+	// A restart cannot undo the removal. /running is the readiness probe.
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)
 		if err := cell.Leader().RemoveMember(t.Context(), "n2"); err != nil {

@@ -293,9 +293,11 @@ func TestFollowerAbortsRequestsToUnreachableLeader(t *testing.T) {
 	})
 }
 
-// While a resigning leader waits for a stuck request to finish, new requests wait only for their
-// configured time limit and then fail with 503.
+// New HTTP requests time out with status 503 instead of hanging when a stuck HTTP handler keeps the
+// application leader from stepping down.
 func TestWaitLimitAppliesDuringDrain(t *testing.T) {
+	// A resigning leader first waits for its running requests to finish. Each new request waits for
+	// as long as the Wait setting of the replica that received the request.
 	var finish chan struct{}
 	inService(t, func(http.ResponseWriter, *http.Request) { <-finish }, func(t *testing.T, s *service) {
 		finish = make(chan struct{})

@@ -200,8 +200,8 @@ func TestForwardingThroughProxyTargetsLeader(t *testing.T) {
 	}
 }
 
-// Replicas can forward HTTP requests to the application's leader. A forwarded POST keeps its body
-// when retried, even with a custom http.RoundTripper.
+// When a replica retries forwarding an HTTP POST to the application leader, the body arrives
+// intact, even with a custom http.RoundTripper.
 func TestRetryWithCustomRoundTripperKeepsRequestBody(t *testing.T) {
 	// The retries happen because replica 1 wins the election five seconds before it starts serving.
 	inService(t, echoBody, func(t *testing.T, s *service) {
@@ -219,8 +219,8 @@ func TestRetryWithCustomRoundTripperKeepsRequestBody(t *testing.T) {
 	})
 }
 
-// Replicas can forward HTTP requests to the application's leader. If that leader crashes and
-// another application reuses its address, the other application refuses the forwarded requests.
+// An HTTP request forwarded to one application's leader is refused if a different application now
+// listens at that leader's address.
 func TestLeaderOfOtherElectionRefusesRequest(t *testing.T) {
 	// The other application has won an election of its own, in the same cell or in another cell.
 	for _, otherCell := range []bool{false, true} {
@@ -253,7 +253,8 @@ func TestLeaderOfOtherElectionRefusesRequest(t *testing.T) {
 	}
 }
 
-// A follower that serves under a URL prefix can forward requests to a leader that uses no prefix.
+// A replica that serves HTTP under a path prefix, such as /shop/orders, can forward requests to an
+// application leader that serves without a prefix.
 func TestFollowerWithURLPrefixForwardsToLeaderWithoutPrefix(t *testing.T) {
 	node := openNode(t)
 	// If the leader uses a different prefix, the request fails with 503.
@@ -302,8 +303,8 @@ func TestForwardedResponseIsCompressedOnce(t *testing.T) {
 	wantPrefix(t, follower.ask(t, "POST", "/", "order"), "200 order")
 }
 
-// Replicas forward HTTP requests to the address that the application leader announces. Forwarding
-// works even if that address names no specific host, as in ":80".
+// Replicas can forward HTTP requests to the application leader even if that leader advertises an
+// address with no specific host, such as ":80".
 func TestWildcardAddressUsesHostOfLeaderNode(t *testing.T) {
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -341,8 +342,8 @@ func (listening) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", addr)
 }
 
-// Replicas forward HTTP requests to the address that the application leader announces. If they
-// cannot work out a host for an address like "[::]:80", the log explains the fix.
+// If the application leader advertises a wildcard HTTP address, such as "[::]:80", that other
+// replicas cannot reach, the log advises using the machine's real address.
 func TestRemoteLeaderWithWildcardAddressIsWarned(t *testing.T) {
 	inService(t, echoBody, func(t *testing.T, s *service) {
 		// A remote client has no node whose host could replace the wildcard.

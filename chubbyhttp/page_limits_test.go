@@ -13,9 +13,10 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// While a cell is at a resource limit, its status page and metrics name the limit and its readiness
-// probe fails.
+// When a cell reaches a configured limit, such as the maximum number of keys, a node's HTTP status
+// page and metrics name that limit.
 func TestPagesReportReachedLimit(t *testing.T) {
+	// The /readyz probe must also fail until the cell is below the limit again.
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1, func(o *chubby.Options) {
 			o.Limits = chubby.Limits{TotalBytes: 1000, Entries: 5, Sessions: 4, Waiters: 1}

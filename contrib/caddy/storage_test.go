@@ -152,9 +152,10 @@ func TestReloadRedirectsNodeLog(t *testing.T) {
 	told("second", "under the second again")
 }
 
-// Caddy as a remote client starts while the cell is unreachable, and loads its certificates once
-// the cell responds.
+// A Caddy web server that stores its certificates in a chubby cell can start while the cell is
+// unreachable.
 func TestCaddyStartsBeforeCellIsReachable(t *testing.T) {
+	// Caddy is a remote client here. Its storage must begin to work once the cell responds.
 	t.Setenv("XDG_DATA_HOME", t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	defer func(d time.Duration) { dialTimeout = d }(dialTimeout)

@@ -205,8 +205,8 @@ func TestPanicReachesEarlierInterceptors(t *testing.T) {
 	})
 }
 
-// A gRPC client can use chubby to call an application's current leader. If another application has
-// taken over the leader's address, the other application refuses the call.
+// A gRPC call meant for one application's leader is refused if a different application now listens
+// at that leader's address.
 func TestLeaderOfOtherElectionRefusesCall(t *testing.T) {
 	// The other application has won an election of its own.
 	inChat(t, func(t *testing.T, c *chat) {

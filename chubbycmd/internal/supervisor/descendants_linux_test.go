@@ -102,8 +102,8 @@ func TestDescendantsAreTrackedAcrossProcScans(t *testing.T) {
 	}
 }
 
-// The "chubby lock" command runs a program while holding a lock. When the program is stopped, the
-// command waits even for subprocesses that were started through su.
+// When a script run by the "chubby lock" command is terminated, its subprocesses get time to
+// finish, even those that su moved to another process group.
 func TestStopWaitsForAllProcessesUnderSu(t *testing.T) {
 	t.Parallel()
 	// The job prints the process IDs of su and of itself. Its background child ignores SIGTERM,

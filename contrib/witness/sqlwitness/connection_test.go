@@ -59,8 +59,8 @@ func takeAll(t *testing.T, db *sql.DB) (n int, release func()) {
 	}
 }
 
-// A two-node cell can break ties through a row in a SQL database. That row stays readable even when
-// the application takes every available database connection.
+// A two-node cell that uses a SQL database as a tie-breaker can still query the database when the
+// application has exhausted the shared connection pool.
 func TestRegisterReservesOnePoolConnection(t *testing.T) {
 	// The witness client reserves one connection of the pool for itself.
 	//

@@ -72,8 +72,8 @@ func TestSuiteAcceptsCorrectRegister(t *testing.T) {
 	Test(t, func() Register { return s })
 }
 
-// The conformance suite rejects a witness store that loses updates, returns stale values or ignores
-// versions.
+// The test suite that checks whether an external store can be a two-node cell's tie-breaker rejects
+// faulty stores, such as one that loses writes.
 func TestSuiteDetectsFaultyRegisters(t *testing.T) {
 	for fault, want := range map[string]string{"compares first": "it was lost", "answers from a replica": "an old value", anyVersion: "there is none"} {
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestSuiteAcceptsCorrectRegister$")
