@@ -34,9 +34,9 @@ func crowd(t testing.TB, locks int) *Machine {
 	return m
 }
 
-// The lock overview lists the locks with the longest wait first, and can be filtered by a search
-// text.
+// A node's status web page lists first the locks for which clients have been waiting longest.
 func TestLockOverviewListsLongestWaitsFirst(t *testing.T) {
+	// Survey supplies the page's list of locks, and filters the list by the page's search text.
 	m := crowd(t, 1000)
 	root, _ := m.Publish()
 	v := root.Survey("")

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A request to move the application's leadership to another replica reports success even if that
-// replica takes over in a newly bootstrapped cell.
+// Moving the application's leadership by hand reports success even if the cell is lost midway and
+// the new leader is elected in a replacement cell.
 func TestSwitchoverSeesLeaderOfNewCell(t *testing.T) {
 	// Lock generations start over in a new cell, so the new leader can have the same generation as
 	// the old leader.

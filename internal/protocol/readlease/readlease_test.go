@@ -61,11 +61,11 @@ func TestVotesWaitForPromisedLease(t *testing.T) {
 	})
 }
 
-// The Raft leader can serve reads alone while voters promise not to elect another leader. A voter
-// refuses to make a promise that it might not keep.
+// A Raft follower refuses to grant a read lease that is too long, is for an outdated leader, or is
+// requested while the follower is voting.
 func TestVoterRefusesUnsafeReadLeases(t *testing.T) {
-	// The voter refuses while it is casting a vote, if the promise would last too long, and if the
-	// leader's term is outdated.
+	// A read lease is a promise not to elect another Raft leader for a while, which lets the
+	// current leader serve reads without contacting a quorum.
 	synctest.Test(t, func(t *testing.T) {
 		tr := New(clock.Time())
 		decided, err := tr.Vote(t.Context())
@@ -114,10 +114,12 @@ func TestFollowerMayVoteOnceLeaderGivesUpLatestReadLease(t *testing.T) {
 	}
 }
 
-// Followers delay elections while the Raft leader may serve reads from its own memory. The delay is
-// long enough even if clocks run 1% fast or slow.
+// The Raft leader's read lease expires before the followers can elect a new leader, even if clocks
+// run 1% fast or slow.
 func TestPromiseOutlastsLeaseDespiteDrift(t *testing.T) {
-	// The delay must also stay below the heartbeat timeout, or it would slow down failover.
+	// During a read lease, the leader serves reads without contacting a quorum, and the followers
+	// delay elections. The delay must stay below the heartbeat timeout, or it would slow down
+	// failover.
 	for _, heartbeat := range []time.Duration{20 * time.Millisecond, 50 * time.Millisecond, 200 * time.Millisecond, time.Minute} {
 		lease := Lease(heartbeat)
 		slow, fast := float64(lease)/0.99, float64(Time(lease))/1.01

@@ -106,9 +106,10 @@ func TestStoreCheckDetectsNonAtomicCompareAndSwap(t *testing.T) {
 	}
 }
 
-// Two nodes can share one value in a store such as S3. When one node tests the store with trial
-// writes, it never overwrites the other node's concurrent update.
+// Checking whether an external store, such as S3, supports compare-and-swap does not overwrite data
+// that another node writes during the check.
 func TestStoreCheckKeepsValueWrittenByAnotherNode(t *testing.T) {
+	// Prove makes trial writes to the same value in which both nodes record the witness's vote.
 	synctest.Test(t, func(t *testing.T) {
 		s, n := new(store), 0
 		err := Prove(t.Context(), s, "", func() []byte {

@@ -52,9 +52,10 @@ func TestCleanPathNormalizesSpellings(t *testing.T) {
 	}
 }
 
-// The error for an invalid path component suggests escaping, and CleanPath accepts the escaped
-// component.
+// When a key's path contains an invalid name, such as "..", the error tells the user to escape that
+// name.
 func TestPathErrorSuggestsEscaping(t *testing.T) {
+	// The advice must also work: CleanPath has to accept each name after URL escaping.
 	l := Limits{}.WithDefaults()
 	for _, name := range []string{"a/b", "", ".", "..", "a\x00b", "\xff"} {
 		_, err := CleanPath("/x/"+name+"/y", "local", l)

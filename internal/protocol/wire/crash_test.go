@@ -7,8 +7,8 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// A node sends the Raft leader a message when a lock holder crashes. Decoding such a message and
-// encoding it again yields the original bytes.
+// Decoding and re-encoding the message that reports a crashed lock holder yields the original
+// bytes.
 func FuzzParseCrash(f *testing.F) {
 	f.Add(wire.AppendCrash(nil, &wire.Crash{Principal: "job", Sessions: []uint64{7, 9}}))
 	f.Add([]byte{0, 0, 0, 0, 255, 255, 255, 255})

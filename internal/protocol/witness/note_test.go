@@ -40,8 +40,8 @@ func vote(t *testing.T, v *Voter, id, self raft.ServerID, term uint64, last Posi
 	return ok
 }
 
-// An external store that acts as a cell's third Raft voter does not vote for a newly added node
-// that may lack committed entries.
+// A cell that uses S3 as a tie-breaker does not elect a newly added node as Raft leader if that
+// node may lack committed entries.
 func TestWitnessVotesForUnknownNodeOnlyIfLogIsComplete(t *testing.T) {
 	// The witness casts the tiebreaking vote. Its record lists nodes a and b, but not c.
 	const c = raft.ServerID("c.1")
@@ -64,8 +64,8 @@ func TestWitnessVotesForUnknownNodeOnlyIfLogIsComplete(t *testing.T) {
 	}
 }
 
-// The witness refuses to vote for a node whose disk was rolled back to an older state, and returns
-// ErrOldDisk.
+// A two-node cell that uses S3 as a tie-breaker does not elect a node as Raft leader if that node's
+// disk was rolled back.
 func TestWitnessRefusesRolledBackDisk(t *testing.T) {
 	r, id, va, _ := found(t)
 	va.Connect(func() Local { return Local{Applied: Position{4, 20}} })
@@ -85,10 +85,11 @@ func TestWitnessRefusesRolledBackDisk(t *testing.T) {
 	}
 }
 
-// A two-node cell uses an external store, such as S3, as a third Raft voter. Once the store votes
-// for an accidental clone of the Raft leader, the original stops counting the store toward its
-// quorum.
+// If an operator starts a second copy of a node and the copy becomes Raft leader, the original node
+// stops committing writes on its own.
 func TestCloneStopsOriginalFromRunningAlone(t *testing.T) {
+	// The original node, va, commits alone with the witness's vote. The copy has the same node ID,
+	// and takes that vote in the same term or a later term.
 	for _, term := range []uint64{2, 3} {
 		r, id, va, _ := found(t)
 		claim(t, va, id, a, 2, true, true)
@@ -103,10 +104,11 @@ func TestCloneStopsOriginalFromRunningAlone(t *testing.T) {
 	}
 }
 
-// A two-node cell keeps a third Raft vote in an external store, such as S3. Only the cell's
-// replacement may overwrite that record, and only if neither cell has disks.
+// A new cell refuses to overwrite an older cell's data in an external store such as S3, unless both
+// cells are diskless and have the same name.
 func TestOnlyNewerDisklessCellMayTakeOverWitnessStore(t *testing.T) {
-	// A replacement is a newer cell with the same name.
+	// The data is the record of the witness's vote. A newer diskless cell with the same name is
+	// assumed to replace a cell that was lost.
 	for _, c := range []struct {
 		old, next Lineage
 		takes     bool
@@ -133,9 +135,10 @@ func TestOnlyNewerDisklessCellMayTakeOverWitnessStore(t *testing.T) {
 	}
 }
 
-// A two-node cell keeps its tiebreaking vote as JSON in an external store. The parser of that JSON
-// never returns a partial result for invalid input.
+// The parser of the JSON that nodes keep in an external store, such as S3, never returns a partial
+// result for invalid input.
 func FuzzParseNote(f *testing.F) {
+	// The JSON records which nodes may get the witness's vote.
 	f.Add([]byte(`{"Cell":"c","Witness":"witness/W","Term":2,"Holders":["a.1","b.1"],"Writes":3,"Acked":{"Term":2,"Index":9}}`))
 	f.Add([]byte(`{"Holders":["a.1"],"Term":"two"}`))
 	f.Fuzz(func(t *testing.T, value []byte) {

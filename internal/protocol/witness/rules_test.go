@@ -2,8 +2,8 @@ package witness
 
 import "testing"
 
-// In each Raft term, the tiebreaking vote of a two-node cell goes to at most one node, which must
-// have every committed entry.
+// A two-node cell that uses S3 as a tie-breaker elects at most one Raft leader per term, and only a
+// node that has every committed entry.
 func TestWitnessVotesOncePerTermAndOnlyForUpToDateNode(t *testing.T) {
 	for _, c := range []struct {
 		name           string
@@ -73,8 +73,8 @@ func TestWitnessAcksEntryOnlyIfReplicatedOrLeaderIsAlone(t *testing.T) {
 	}
 }
 
-// The Raft leader of a two-node cell does not forget which entries the follower missed during one
-// outage when a second outage begins.
+// A Raft follower that goes offline twice does not count as caught up while it still lacks entries
+// from the first outage.
 func TestFollowerMustCatchUpOnAllOutagesOfTheTerm(t *testing.T) {
 	// During the first outage, the Raft leader commits up to index 9 with the witness's vote.
 	var g Grant

@@ -19,9 +19,10 @@ func (d *deaf) Load(ctx context.Context) ([]byte, string, error) {
 	return d.slot.Load(ctx)
 }
 
-// Calls to a hanging witness store return at about their deadline, and succeed again once the store
-// responds.
+// A node's request to an external store, such as S3, times out near its deadline even if the
+// store's client library hangs.
 func TestHangingWitnessStoreDoesNotBlockCallers(t *testing.T) {
+	// Requests must reach the store again once the hang is over.
 	synctest.Test(t, func(t *testing.T) {
 		d := &deaf{shut: make(chan struct{})}
 		v := New(d)

@@ -72,8 +72,8 @@ func TestUndecodableCommandIsNewerOrCorrupt(t *testing.T) {
 	}
 }
 
-// Other tests need a Raft log entry that is too new for this release to apply. This test checks
-// that their sample entry is still too new.
+// The sample Raft log entry that tests use to simulate a future release is still too new for the
+// current release to apply.
 func TestSimulatedFutureCommandNeedsHigherFeatureLevel(t *testing.T) {
 	if command.ProbeLevel <= Release {
 		t.Errorf("the probe is of level %d, this release has %d", command.ProbeLevel, Release)
