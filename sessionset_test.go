@@ -87,8 +87,8 @@ func TestLeaseIsMeasuredFromWhenRenewalWasSent(t *testing.T) {
 	})
 }
 
-// A client must renew its session regularly to keep its locks. While a renewal is overdue, Lock
-// does not report success, even if the cell has granted the lock.
+// While a client is overdue in renewing its lease, Lock does not report success, even if the cell
+// has granted the lock.
 func TestLockGrantedAfterLeaseRanOutWaitsForRenewal(t *testing.T) {
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		set := newSessionSet(n, n.cell, endListener(nil))
@@ -128,9 +128,11 @@ func TestClientDiscardsSessionOfReplacedCell(t *testing.T) {
 	})
 }
 
-// The cell keeps a client's cached values up to date only while the client's session is open. A
-// client therefore empties its cache before closing a session that has timed out.
+// A client empties its cache before asking the cell to forget a timed-out session, so that the
+// application never reads stale cached values.
 func TestExpiredSessionClearsCacheBeforeClosingInCell(t *testing.T) {
+	// The cell keeps a client's cached values up to date only until the session is closed in the
+	// cell. The client has given up on this session, but the cell still considers the session open.
 	inOne(t, func(t *testing.T, n *Node, clock *hook.JumpClock) {
 		cacheDropped, closed := make(endListener), make(chan SessionID, 1)
 		set := newSessionSet(n, partingCell{n.cell, func(id SessionID) { closed <- id }}, cacheDropped)

@@ -129,7 +129,8 @@ func TestLockerSkipsJobWithoutQuorum(t *testing.T) {
 	})
 }
 
-// Locker.Run records only successful runs, so a job that fails or loses its lock can run again.
+// Locker.Run, which keeps replicas from repeating a scheduled job, still allows a retry after the
+// job fails or loses its lock.
 func TestLockerRunRecordsOnlySuccessfulRuns(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()

@@ -83,11 +83,12 @@ func TestStaleGroupMemberCannotOverwriteMemberOfNewCell(t *testing.T) {
 	})
 }
 
-// When a cron job guarded by recipes.Locker fails after the cell has been replaced, the job's
-// cleanup does not erase the new cell's record of a successful run.
+// A cron job that has succeeded is not repeated when an older attempt, started before the cell lost
+// all its data, finally fails.
 func TestFailedJobOfOldCellDoesNotCauseRerunInNewCell(t *testing.T) {
-	// A failed run deletes its record of the run, so that the job can be retried. It must not
-	// delete the record that the successful run wrote at the same path in the new cell.
+	// Locker.Run records each run in the cell. A failed run deletes its record, so that the job can
+	// be retried. The failed run must not delete the record that the successful run wrote at the
+	// same path in the new cell.
 	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx, remote := within(t, 2*time.Minute), cell.Dial()
 		run := func(c *chubby.Client, job func(context.Context) error) (bool, error) {

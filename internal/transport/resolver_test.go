@@ -141,9 +141,10 @@ func (l listener) Accept() (net.Conn, error) { return nil, net.ErrClosed }
 func (l listener) Close() error              { return nil }
 func (l listener) Addr() net.Addr            { return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(l.at)) }
 
-// Resolve returns one address for each machine behind a DNS name, because bootstrap must ask every
-// machine exactly once.
+// When a node looks up its peers in DNS, a machine with both an IPv4 and an IPv6 address counts
+// only once.
 func TestResolveReturnsOneAddressPerMachine(t *testing.T) {
+	// Bootstrap must contact every machine exactly once.
 	many := make([]string, maxResolvedAddrs+1)
 	for i := range many {
 		many[i] = fmt.Sprint("10.0.0.", i)

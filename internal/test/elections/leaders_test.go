@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby/chubbyhttp"
 )
 
-// The status page puts its star on the winner of the application's election, not on the Raft
-// leader.
+// A node's status web page shows which replica leads the application, even when a different replica
+// is the Raft leader.
 func TestStatusPageHighlightsApplicationLeader(t *testing.T) {
 	run(t, "", 3, withDir, func(s *stage) {
 		raftLeader := s.cell.Index(s.cell.Leader())

@@ -141,8 +141,11 @@ func TestStuckLeaderWarningOmitsHiddenElectionPath(t *testing.T) {
 	})
 }
 
-// The liveness probe responds with 400 if its "stuck" parameter is not a positive duration.
+// The HTTP liveness probe responds with 400 when the URL gives an invalid timeout for detecting a
+// hung application leader.
 func TestLivezRefusesInvalidStuckLimit(t *testing.T) {
+	// The parameter "stuck" says how long a leader may keep running after its context is cancelled,
+	// and must be a positive duration.
 	run(t, "", 1, withDir, func(s *stage) {
 		for _, limit := range []string{"", "60", "0s", "-1m"} {
 			s.wantCode(chubbyhttp.Handler("", s.cell.Node(0)), "/livez?stuck="+limit, http.StatusBadRequest)

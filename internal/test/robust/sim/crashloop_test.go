@@ -25,9 +25,10 @@ func runCrashLoop(t *testing.T, step string, releaseOnCrash bool) {
 	})
 }
 
-// When the application leader crashes and restarts before its lease expires, a healthy standby
-// takes over.
+// A replica that crashes whenever it becomes the application leader does not keep the other
+// replicas from leading.
 func TestFleetReplacesCrashingLeader(t *testing.T) {
+	// The crashed process restarts and campaigns again before its old lease has expired.
 	runCrashLoop(t, "crash loop", false)
 }
 

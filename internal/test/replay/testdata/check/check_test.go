@@ -109,10 +109,11 @@ var cases = map[string]func(t *testing.T, note func(...any)){
 	},
 }
 
-// This fixture for the replay tool, which makes test runs reproducible, logs a hash of
-// nondeterministic events such as goroutine switches; runs with the same seed must log the same
-// hash.
+// The tool that makes test runs reproducible must make this sample test behave identically whenever
+// the random seed is the same.
 func TestCases(t *testing.T) {
+	// Each case logs a hash of nondeterministic events, such as goroutine switches. The replay tool
+	// compares the hashes of two runs.
 	for name, f := range cases {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
