@@ -167,8 +167,8 @@ func TestRollingUpdateIntoOneZoneKeepsQuorum(t *testing.T) {
 	inBubble(t, 5, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Leader(), "/kept", "")
 		for _, old := range []int{4, 3, 0} {
-			// The deadline is shorter than AutoReplace, after which the dead voter is gone anyway.
-			if err := cell.Node(cell.Add()).WaitReady(within(t, 20*time.Second)); err != nil {
+			// A longer deadline would let AutoReplace remove the dead voters.
+			if err := cell.Node(cell.Add()).WaitReady(within(t, 15*time.Second)); err != nil {
 				t.Fatal(err)
 			}
 			cell.Crash(old)
