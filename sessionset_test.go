@@ -128,8 +128,8 @@ func TestClientDiscardsSessionOfReplacedCell(t *testing.T) {
 	})
 }
 
-// A client empties its cache before asking the cell to forget a timed-out session, so that the
-// application never reads stale cached values.
+// A client empties its cache before closing its session, because the cell reports changes to cached
+// keys only while the session is open.
 func TestExpiredSessionClearsCacheBeforeClosingInCell(t *testing.T) {
 	// The cell keeps a client's cached values up to date only until the session is closed in the
 	// cell. The client has given up on this session, but the cell still considers the session open.

@@ -67,8 +67,8 @@ func TestGroupWatchYieldsMemberOfNewCell(t *testing.T) {
 	})
 }
 
-// In the service registry recipes.Group, a process that registered before the cell lost all its
-// data cannot overwrite a newer registration of the same name.
+// If a cell loses its data and a new process takes over a name in the service registry, the name's
+// previous owner cannot update the record.
 func TestStaleGroupMemberCannotOverwriteMemberOfNewCell(t *testing.T) {
 	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {
 		remote, err := recipes.NewGroup(cell.Dial(), "/svc/web")
@@ -83,9 +83,11 @@ func TestStaleGroupMemberCannotOverwriteMemberOfNewCell(t *testing.T) {
 	})
 }
 
-// A cron job that has succeeded is not repeated when an older attempt, started before the cell lost
-// all its data, finally fails.
+// Once one process has completed an hourly job, another process's failed attempt does not make the
+// job run again in that hour.
 func TestFailedJobOfOldCellDoesNotCauseRerunInNewCell(t *testing.T) {
+	// The failing attempt starts first. While it runs, the cell loses all its data, and the second
+	// attempt succeeds in the new cell.
 	// Locker.Run records each run in the cell. A failed run deletes its record, so that the job can
 	// be retried. The failed run must not delete the record that the successful run wrote at the
 	// same path in the new cell.
@@ -113,8 +115,8 @@ func TestFailedJobOfOldCellDoesNotCauseRerunInNewCell(t *testing.T) {
 	})
 }
 
-// A process that waits at a barrier for other processes to finish their work gets ErrUncertain if
-// the cell loses all data meanwhile.
+// A client that waits for other clients to finish their work gets an error if the cell loses its
+// record of who has finished.
 func TestBarrierLeaveIsUncertainAfterCellIsReplaced(t *testing.T) {
 	// Other parties complete the same barrier in the new cell, which must not count as success.
 	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {

@@ -249,8 +249,8 @@ func TestShardsRunHandsOverShardsOnError(t *testing.T) {
 	})
 }
 
-// A worker in Shards.Run that lost its session in a partition gets its share of the work back, even
-// if the cell's disks are temporarily full when it reconnects.
+// A worker process that reconnects while the cell's disks are full is assigned work again once disk
+// space is freed.
 func TestShardsInstanceRejoinsAfterFullDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()

@@ -52,8 +52,8 @@ func TestWatcherUpdateNotifiesOtherWatchers(t *testing.T) {
 	wantErr(t, err, chubby.ErrBadOptions)
 }
 
-// A change notification sent through recipes.Watcher while the cell has no quorum still reaches the
-// other processes once the cell recovers.
+// A notification that a process publishes while the cell has no quorum reaches a subscriber after
+// the cell recovers.
 func TestWatcherUpdateIsDeliveredAfterOutage(t *testing.T) {
 	// Update itself must not wait for the cell: it returns ErrUncertain quickly.
 	if testing.Short() {

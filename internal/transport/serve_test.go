@@ -10,8 +10,10 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A node serves every connection of a reconnect burst that exceeds its limit of pending handshakes.
+// When a large number of clients connect to a node at the same moment, the node turns none of them
+// away.
 func TestBurstOfConnectionsIsServed(t *testing.T) {
+	// There are more clients than maxPendingConns, and each is slow to finish its handshake.
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()
 		x := newTestTransport(t, n, "n2", nil)

@@ -6,9 +6,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The Raft leader can tell a follower that has lost data from a follower whose uncommitted log
-// entries were removed by another Raft leader.
+// The Raft leader detects that a follower has lost log entries that Raft required the follower to
+// keep.
 func TestLeaderDistinguishesRollbackFromLogTruncation(t *testing.T) {
+	// A later Raft leader may delete uncommitted entries, which must not count as data loss.
 	p := &peer{t: new(Transport)}
 	p.recordSend(&raft.AppendEntriesRequest{Term: 3})
 	p.recordAck(3, 10, 3, true)
@@ -41,8 +42,8 @@ type raftInTerm struct {
 
 func (r *raftInTerm) CurrentTerm() uint64 { return r.term }
 
-// The Raft leader does not accuse a follower of losing data when the missing log entries are
-// uncommitted ones from an earlier term.
+// A follower may discard uncommitted log entries after a Raft election without being reported to
+// the operator as having lost data.
 func TestRollbackCheckIgnoresUncommittedEntriesOfOldTerms(t *testing.T) {
 	// Another leader may have replaced uncommitted entries, even those that the follower
 	// acknowledged.

@@ -9,9 +9,11 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 )
 
-// A call succeeds although the peer process stalls for twice the connection's timeout, as long as
-// the peer's kernel acknowledges data.
+// A request from one node to another still succeeds if the receiving process freezes for a while
+// but its machine stays reachable.
 func TestCallSurvivesStalledPeerWhoseKernelStillAcks(t *testing.T) {
+	// The freeze lasts twice as long as the timeout after which a connection without traffic counts
+	// as dead.
 	// The test runs in real time, because only real sockets acknowledge data.
 	t.Parallel()
 	var busy hook.Gate
