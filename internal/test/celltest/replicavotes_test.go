@@ -201,10 +201,13 @@ func TestNewReplicaIsReadyAfterRunningTenSeconds(t *testing.T) {
 	}
 }
 
-// A new replica shortens its usual 10 s wait to become a Raft voter if the application calls
-// WaitReady with an earlier deadline.
+// A healthy new replica becomes a Raft voter in time for WaitReady to succeed, even if the caller
+// allows only two seconds.
 func TestWaitReadyDeadlineGetsNewReplicaItsVoteSooner(t *testing.T) {
 	t.Parallel()
+	// A new replica normally has a trial of 10 s before it votes, so that a release that crashes at
+	// startup cannot cost the quorum. A deadline within those 10 s ends the trial early, but
+	// polling with very short deadlines does not.
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := runReplicas(t, 1)
 		wait := func(p replicaProcess, least, most time.Duration) {
@@ -229,8 +232,8 @@ func TestWaitReadyDeadlineGetsNewReplicaItsVoteSooner(t *testing.T) {
 	})
 }
 
-// A three-node cell keeps its data when its replicas crash one at a time, each just after a
-// replacement has joined.
+// A three-node cell keeps its data through a rolling update that repeatedly adds a new replica and
+// immediately kills an old replica.
 func TestUnreachableVoterLosesVoteToNewReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

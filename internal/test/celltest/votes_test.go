@@ -57,10 +57,12 @@ func TestReconnectedVotersRegainVotesFromReplacements(t *testing.T) {
 	}, expectThree)
 }
 
-// A four-member cell elects a new Raft leader when the old leader crashes midway through demoting
-// or removing a follower, before the other two followers learn of the change.
+// A cell elects a new Raft leader even if the old Raft leader crashed halfway through a membership
+// change, leaving the nodes in disagreement about who votes.
 func TestElectionSucceedsAfterPartialDemotion(t *testing.T) {
 	t.Parallel()
+	// Only the follower that is being demoted or removed learns of the change. The other two
+	// followers still count four voters, so they need that follower's vote for a quorum.
 	check := func(t *testing.T, cell *chubbytest.Cell, leader int) {
 		time.Sleep(time.Second)
 		cell.Crash(leader)

@@ -128,10 +128,12 @@ func TestThrottledWitnessStoreMustCompareVersions(t *testing.T) {
 	}
 }
 
-// A two-node cell can use an external store as its tie-breaker even if the store is slow to reject
-// conflicting writes.
+// When a two-node cell tests whether a store such as S3 is safe to use as a tie-breaker, a slow but
+// correct store passes.
 func TestWitnessStoreWithSlowConflictsGetsVote(t *testing.T) {
 	t.Parallel()
+	// The cell tests compare-and-swap by sending competing writes. This store makes each write that
+	// finds the store busy wait 2 s.
 	synctest.Test(t, func(t *testing.T) {
 		s, locked := new(oddStore), make(chan struct{}, 1)
 		s.swap = func(ctx context.Context, version string, value []byte) error {

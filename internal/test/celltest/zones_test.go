@@ -156,8 +156,8 @@ func TestReplicasJoiningTwoZonesGainVoteBeforeBothAreReady(t *testing.T) {
 	}, expectThree, zones.setZone)
 }
 
-// A cell keeps its data in a rolling update that kills the old replicas, even if all new replicas
-// start in one availability zone.
+// Spreading Raft votes over availability zones does not cost a cell its quorum when a rolling
+// update puts every new replica in the same zone.
 func TestRollingUpdateIntoOneZoneKeepsQuorum(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -179,11 +179,14 @@ func TestRollingUpdateIntoOneZoneKeepsQuorum(t *testing.T) {
 	}, expectThree, zones.setZone)
 }
 
-// If two of five voters have just died, WaitReady on a new replica returns only when the cell can
-// survive another crash, even if that replica gets no vote.
+// After two of five voters die, a new replica reports ready only once a rolling update can safely
+// stop another old replica.
 func TestReplicaInFullZoneWaitsForDemotionOfDeadVoters(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
+	// The new replica stays a nonvoter, because its zone has all the votes that it may have. The
+	// cell tolerates another crash only after it has demoted the dead voters, which shrinks the
+	// quorum.
 	const zones zoneLayout = "abcab" + "a"
 	inBubble(t, 5, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Leader(), "/kept", "")

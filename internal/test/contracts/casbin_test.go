@@ -31,7 +31,8 @@ e = some(where (p.eft == allow))
 m = r.sub == p.sub && r.obj == p.obj && r.act == p.act
 `
 
-// When one Casbin enforcer saves a policy, recipes.Watcher makes the other enforcers load it.
+// When replicas use recipes.Watcher with the Casbin authorization library, an access rule saved on
+// one replica takes effect on all replicas.
 func TestCasbinWatcherPropagatesSavedPolicy(t *testing.T) {
 	dir := t.TempDir()
 	policy, model := filepath.Join(dir, "policy.csv"), filepath.Join(dir, "model.conf")
