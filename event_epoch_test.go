@@ -123,9 +123,10 @@ func TestSlowWatchDropsEventsOfOldCell(t *testing.T) {
 	})
 }
 
-// A client that opened a key before its cell was replaced gets ErrSessionExpired on the next read,
-// not the value stored in the new cell.
+// When a cell is lost and a new cell is bootstrapped, a read through a session from the lost cell
+// fails with ErrSessionExpired.
 func TestHandleDoesNotReadFileOfNewCell(t *testing.T) {
+	// The new cell has a key with the same path, and the old handle must not return its value.
 	withReplaceableCell(t, func(t *testing.T, cell replaceableCell) {
 		cell.set("/config", "old")
 		session, err := cell.Dial().Session(cell.ctx)

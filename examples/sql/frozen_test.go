@@ -27,9 +27,10 @@ func frozenGuard(bounded bool) *sqlfence.Guard {
 	return sqlfence.New("local", "/payer")
 }
 
-// TestMain runs the tests or, in a child process, acts as the old leader of
-// TestFrozenLeaderBlocksSuccessorOnlyIfUnbounded.
+// TestMain runs the tests, or acts as a helper process that a test can freeze in the middle of a
+// database transaction.
 func TestMain(m *testing.M) {
+	// The helper process is the old leader in TestFrozenLeaderBlocksSuccessorOnlyIfUnbounded.
 	source := os.Getenv("OLD_LEADER_SOURCE")
 	if source == "" {
 		os.Exit(m.Run())

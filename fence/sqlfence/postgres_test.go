@@ -107,8 +107,8 @@ func forDoAndCheck(t *testing.T, test func(t *testing.T, server *fakePostgres, g
 	}
 }
 
-// Goroutines that check the same fencing token in SQL queue inside their process instead of piling
-// up as blocked transactions in the database.
+// Goroutines that share a SQL fencing check take turns, so that they do not fill the database with
+// blocked transactions.
 func TestOnlyOneGoroutinePerGuardWaitsForRowLock(t *testing.T) {
 	// Each fenced transaction locks the row that stores the newest token. A Guard lets only one of
 	// its goroutines wait for that row.

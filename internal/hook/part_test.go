@@ -2,9 +2,10 @@ package hook
 
 import "testing"
 
-// Tests can use Part to fetch a struct's unexported field by its type, and Part panics if the
-// struct has no such field.
+// Given a struct and a type T, the test helper Part returns the struct's unexported field of type
+// T.
 func TestPartFindsFieldByType(t *testing.T) {
+	// Part also searches nested structs, and panics if no field has the type.
 	type options struct{ hooks *Hooks }
 	node := &struct {
 		gate *Gate

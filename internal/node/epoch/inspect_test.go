@@ -36,9 +36,10 @@ func TestInspectListsMembersWithoutChanges(t *testing.T) {
 	wantRecovered(t, standingOf(t, p))
 }
 
-// Inspect returns the members from a damaged directory that Open refuses, and Recover still works
-// afterwards.
+// An operator can still find out which nodes belong to a cell from a node's data directory, even if
+// the Raft log there is damaged.
 func TestInspectReadsDamagedDirectory(t *testing.T) {
+	// storage.Open refuses such a directory. Inspect must read it, and leave it usable for Recover.
 	for name, damage := range map[string]func(b []byte){
 		"one of bolt's two first pages": func(b []byte) { clear(b[:4096]) },
 		"the last command of the log": func(b []byte) {

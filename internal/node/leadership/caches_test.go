@@ -14,8 +14,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// A node that is no longer the Raft leader returns ErrNotLeader when a client asks for permission
-// to cache a key or to go on using its cached keys.
+// A former Raft leader refuses to confirm that a client's cached values are up to date, because it
+// may have missed newer writes.
 func TestFormerRaftLeaderRefusesCacheRequests(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, b *bench, lead *testNode) {
 		term, session := lead.term.Load(), lead.session(sessionLease, true)
@@ -55,10 +55,10 @@ func keeps(t *testing.T, term *Term, member raft.ServerID) *wire.CacheAnswer {
 	return a
 }
 
-// A transfer of Raft leadership waits until no node can still serve reads from values that it
-// cached under the old Raft leader.
+// Before the Raft leader hands over to another node, it waits for the followers' caches to empty or
+// expire, so that no read returns stale data.
 func TestHandoverWaitsForMemberCachesToEmpty(t *testing.T) {
-	// Such values could become stale as soon as the new leader accepts a write. Each member either
+	// Cached values could become stale as soon as the new leader accepts a write. Each member either
 	// confirms that it has emptied its cache, or the leader waits until that cache expires.
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		session := lead.session(sessionLease, true)
@@ -151,8 +151,8 @@ func TestMemberCachingNeedsReadLease(t *testing.T) {
 	})
 }
 
-// The Raft leader tells a follower that wants to cache a key to first apply all of the cell's
-// completed writes, so that the follower cannot cache a stale value.
+// A follower must catch up with all completed writes before caching a key, so that the cached value
+// is not stale.
 func TestMemberMustApplyLastWriteBeforeCachingKey(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		for range 10 {

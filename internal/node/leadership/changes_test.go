@@ -128,8 +128,8 @@ func TestMembershipChangesRunOneAtATime(t *testing.T) {
 	})
 }
 
-// A Raft leader that is waiting to hear from a quorum also counts the response of a node that
-// became a voter during the wait.
+// A Raft leader can confirm that it still leads even when the quorum depends on a voter that was
+// added during the check.
 func TestQuorumCheckCountsNewlyPromotedVoter(t *testing.T) {
 	// One of two voters is dead when the leader starts waiting. Raft can still commit a third voter's
 	// addition, because the new voter already counts for that log entry.

@@ -78,8 +78,8 @@ func TestShortLeaseExpiresDespiteSlowQuorumChecks(t *testing.T) {
 	})
 }
 
-// If a session's lease runs out during a brief loss of quorum, the client can still renew the
-// session once the quorum is back.
+// After a brief loss of quorum, the cell gives clients extra time to renew their leases, so that
+// the outage does not make their sessions expire.
 func TestOutageAtEndOfLeaseLeavesTimeToRenew(t *testing.T) {
 	// The leader gets no requests, so it must notice the outage through a quorum check of its own.
 	for phase := time.Duration(0); phase < auditInterval; phase += auditInterval / 4 {
