@@ -101,8 +101,8 @@ func TestLeadershipIsLoggedAndCounted(t *testing.T) {
 	})
 }
 
-// A leader whose callback returns ErrStepDown lets the waiting candidate lead, and leads again
-// afterwards.
+// When the function passed to RunLeader returns ErrStepDown, the replica hands the leadership to
+// the next waiting replica and queues for another turn.
 func TestErrStepDownLetsWaitingCandidateLead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()

@@ -51,10 +51,12 @@ func TestClientLeavesMemberThatIsBehind(t *testing.T) {
 	})
 }
 
-// A remote client that waits in Lock learns of its grant from another member when its own member
-// falls behind.
+// A client that waits for a lock gets the lock within 10 s of its release, even if the client is
+// connected to a node whose disk hangs.
 func TestWaitingLockIsGrantedWhenMemberIsBehind(t *testing.T) {
 	t.Parallel()
+	// The node with the stalled disk falls behind, so the client must learn of the grant from
+	// another node.
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		lead := cell.Index(cell.Leader())
 		home := others(3, lead)[0]
@@ -332,8 +334,8 @@ func TestLockAndWatchSurviveOverloadedMember(t *testing.T) {
 	})
 }
 
-// After a client has had trouble reconnecting, the cell does not mistake the client's next write
-// for a retry and silently drop that write.
+// A write that reports success is really stored, even if an overloaded node has just refused the
+// client's attempt to reconnect.
 func TestRefusedReconnectLosesNoWrite(t *testing.T) {
 	t.Parallel()
 	// The cell recognizes retries by their sequence number. If the client reused a number, the cell

@@ -174,8 +174,8 @@ func TestHandlesFollowChubbyGoFileSystemRules(t *testing.T) {
 	})
 }
 
-// A client can read and write a key through an open handle, but only as the handle's options allow,
-// and only until the key is deleted.
+// A key opened with OpenHandle, much like a file opened with os.OpenFile, rejects invalid calls,
+// such as writing in read-only mode or reading after deletion.
 func TestHandleObeysOptionsAndFailsAfterKeyIsDeleted(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, dir string, c, other *chubby.Client) {
@@ -605,8 +605,8 @@ func TestHandleSurvivesRaftLeaderCrash(t *testing.T) {
 	})
 }
 
-// If a client gives up a temporary key during a network partition, the key is deleted once the
-// partition ends.
+// A key that is set to be deleted when its client closes it is still deleted eventually if the
+// Close call times out during a network partition.
 func TestUncertainHandleCloseCompletesLater(t *testing.T) {
 	t.Parallel()
 	// An ephemeral key is deleted when the last Handle on the key is closed.

@@ -110,10 +110,11 @@ func TestDeadHolderLockExpiresWithUnstableQuorum(t *testing.T) {
 	}, withoutLog)
 }
 
-// EndSession expires a live holder's session although the Raft leader keeps changing and the holder
-// asks each new leader for a renewal.
+// An operator can force a running client's session to expire, even while the Raft leader changes
+// every few seconds.
 func TestEndSessionCompletesDespiteElections(t *testing.T) {
 	t.Parallel()
+	// The client keeps running, and asks each new Raft leader to renew its lease.
 	for name, elect := range elections {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

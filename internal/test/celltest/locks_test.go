@@ -25,10 +25,12 @@ func locksOf(t *testing.T, c *chubby.Client, prefix string) (paths []string) {
 	return paths
 }
 
-// Locks yields each held lock at or below a prefix once and in order, even across several pages.
+// Listing the held locks under a path returns each lock exactly once, sorted by path, even when
+// there are more than a thousand.
 func TestLocksListsHeldLocksUnderPrefixInOrder(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
+	// The listing is fetched in pages, and 1200 locks need more than one page.
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		ctx := within(t, 10*time.Minute)
 		n, dialled := cell.Leader(), cell.Dial()
