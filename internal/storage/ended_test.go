@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// A node's data directory keeps the list of sessions that the node closed, for use after a restart.
+// A node remembers across a restart which sessions it closed while cut off from the cell, so that
+// it can still free their locks.
 func TestEndedSessionsSurviveRestart(t *testing.T) {
 	// The list is valid for one epoch. BeginEpoch, which runs when a cell is recovered or restored,
 	// discards the list.

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// No store operation causes a major page fault in memory-mapped files, because such a fault can
-// stall the whole process.
+// Accessing the memory-mapped Raft log and snapshot files never causes a major page fault, which on
+// a hung disk could freeze the whole process.
 func TestStoreCallsCauseNoMajorPageFaults(t *testing.T) {
 	// The test evicts the files from the page cache, and counts the faults of this thread.
 	runtime.LockOSThread()

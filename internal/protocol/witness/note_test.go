@@ -40,8 +40,8 @@ func vote(t *testing.T, v *Voter, id, self raft.ServerID, term uint64, last Posi
 	return ok
 }
 
-// A cell that uses S3 as a tie-breaker does not elect a newly added node as Raft leader if that
-// node may lack committed entries.
+// Raft's usual rule still holds when a two-node cell uses S3 to break election ties: a newly added
+// node needs every committed entry to win.
 func TestWitnessVotesForUnknownNodeOnlyIfLogIsComplete(t *testing.T) {
 	// The witness casts the tiebreaking vote. Its record lists nodes a and b, but not c.
 	const c = raft.ServerID("c.1")
@@ -85,8 +85,8 @@ func TestWitnessRefusesRolledBackDisk(t *testing.T) {
 	}
 }
 
-// If an operator starts a second copy of a node and the copy becomes Raft leader, the original node
-// stops committing writes on its own.
+// If the Raft leader is accidentally started twice and the duplicate process wins a Raft election,
+// the original process can no longer commit writes.
 func TestCloneStopsOriginalFromRunningAlone(t *testing.T) {
 	// The original node, va, commits alone with the witness's vote. The copy has the same node ID,
 	// and takes that vote in the same term or a later term.
@@ -104,11 +104,11 @@ func TestCloneStopsOriginalFromRunningAlone(t *testing.T) {
 	}
 }
 
-// A new cell refuses to overwrite an older cell's data in an external store such as S3, unless both
-// cells are diskless and have the same name.
+// A two-node cell, which keeps a tie-breaking record in S3, never overwrites the record of an
+// unrelated cell.
 func TestOnlyNewerDisklessCellMayTakeOverWitnessStore(t *testing.T) {
-	// The data is the record of the witness's vote. A newer diskless cell with the same name is
-	// assumed to replace a cell that was lost.
+	// A cell may take over only its predecessor's record: a newer diskless cell with the same name
+	// is assumed to replace a diskless cell that was lost.
 	for _, c := range []struct {
 		old, next Lineage
 		takes     bool
@@ -135,8 +135,8 @@ func TestOnlyNewerDisklessCellMayTakeOverWitnessStore(t *testing.T) {
 	}
 }
 
-// The parser of the JSON that nodes keep in an external store, such as S3, never returns a partial
-// result for invalid input.
+// A two-node cell breaks election ties with a JSON record in S3, and parsing a malformed record
+// never returns half-read data.
 func FuzzParseNote(f *testing.F) {
 	// The JSON records which nodes may get the witness's vote.
 	f.Add([]byte(`{"Cell":"c","Witness":"witness/W","Term":2,"Holders":["a.1","b.1"],"Writes":3,"Acked":{"Term":2,"Index":9}}`))

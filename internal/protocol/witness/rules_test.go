@@ -73,8 +73,8 @@ func TestWitnessAcksEntryOnlyIfReplicatedOrLeaderIsAlone(t *testing.T) {
 	}
 }
 
-// A Raft follower that goes offline twice does not count as caught up while it still lacks entries
-// from the first outage.
+// In a two-node cell, a follower may take over as Raft leader only after receiving the writes that
+// it missed in every outage, not just the latest.
 func TestFollowerMustCatchUpOnAllOutagesOfTheTerm(t *testing.T) {
 	// During the first outage, the Raft leader commits up to index 9 with the witness's vote.
 	var g Grant

@@ -36,10 +36,11 @@ func (r *delayedSlot) Swap(ctx context.Context, version string, value []byte) er
 	return r.slot.Swap(ctx, version, value)
 }
 
-// Once a node has seen that an external store such as S3 is slow to read, the node waits longer for
-// writes too, instead of timing out.
+// A two-node cell that uses S3 as a tie-breaker can still survive a node failure when S3 has been
+// taking several seconds per request.
 func TestFirstWitnessWriteSucceedsAfterSlowReads(t *testing.T) {
-	// The first write matters, because a failover waits for that write.
+	// A failover waits for the first write to the store, so slow reads must already have raised the
+	// timeout of that write.
 	for _, takes := range []time.Duration{3 * time.Second, 9 * time.Second} {
 		t.Run(takes.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

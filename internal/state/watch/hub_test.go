@@ -276,9 +276,11 @@ func BenchmarkWatchPublish(b *testing.B) {
 	}
 }
 
-// When a node installs a snapshot, a watch that started from the snapshot's revision misses no
-// events, and an older watch gets ErrLagged.
+// When a follower catches up by installing a Raft snapshot, only the watches that missed changes as
+// a result fail with an error.
 func TestWatchFromSnapshotStateMissesNothing(t *testing.T) {
+	// Both watches are open before the snapshot of revision 20 is installed. The early watch starts
+	// after revision 1, and the late watch starts after revision 20.
 	h := NewHub(1, 1<<20)
 	register := func(seen uint64) *Watch {
 		w, err := h.Register(Key{Path: "/a"}, 0, seen, 10)
