@@ -184,7 +184,8 @@ func TestSuggestedCommandsReplaceLostMember(t *testing.T) {
 	}
 }
 
-// Restarting two stopped members of three, as chubby suggests, restores quorum without data loss.
+// After a loss of quorum, the "chubby status" command tells the operator which members to restart
+// to get the cell working again.
 func TestSuggestedRestartRestoresQuorum(t *testing.T) {
 	w := newWard(t, "web-0", "web-1", "web-2")
 	w.start("web-0", "web-1", "web-2")

@@ -39,9 +39,11 @@ func TestStatusNamesApplicationLeader(t *testing.T) {
 	o.sees(0, "status", "\nleader ", " a leads /jobs  ", "nobody stands by")
 }
 
-// The "chubby leader" command names the winner of an application's election on stderr if the winner
-// published no data, such as an address, to print on stdout.
+// The "chubby leader" command tells the operator which replica leads the application, even if that
+// replica has not published its address.
 func TestLeaderWithoutValueIsNamedOnStderr(t *testing.T) {
+	// Stdout is reserved for the value that the leader publishes, usually an address, so the name
+	// goes to stderr.
 	t.Parallel()
 	o := operate(t, 1, false, listenAnywhere, func(o *chubby.Options) { o.SessionLease = time.Minute })
 	if _, err := o.nodes["a"].Campaign(t.Context(), "/jobs", nil); err != nil {

@@ -193,9 +193,10 @@ func TestCaddyStartsBeforeCellIsReachable(t *testing.T) {
 	}
 }
 
-// Caddy reopens a node that a disk fault has stopped, and stores certificates again once the disk
-// works.
+// The plugin that stores the Caddy web server's certificates in chubby resumes working by itself
+// after a temporary disk failure.
 func TestNodeReopensAfterDiskFault(t *testing.T) {
+	// The failure stops the node that the plugin embeds, so the plugin must open a new node.
 	synctest.Test(t, func(t *testing.T) {
 		var broken atomic.Bool
 		o := chubby.Options{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler), Hooks: &hook.Hooks{Storage: func(string) error {

@@ -143,7 +143,8 @@ func TestSwitchoverLosesNoCall(t *testing.T) {
 	}
 }
 
-// Every gRPC call succeeds and runs exactly once while one leader after another is restarted.
+// During a rolling restart of a gRPC service, each call that a client sends to the service's
+// elected replica succeeds exactly once.
 func TestRollingRestartLosesNoCall(t *testing.T) {
 	cell := chubbytest.NewCell(t, 3)
 	cell.Leader()

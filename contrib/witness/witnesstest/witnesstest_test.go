@@ -72,9 +72,10 @@ func TestSuiteAcceptsCorrectRegister(t *testing.T) {
 	Test(t, func() Register { return s })
 }
 
-// The test suite that checks whether an external store can be a two-node cell's tie-breaker rejects
-// faulty stores, such as one that loses writes.
+// The conformance tests that chubby provides for external storage backends fail when a backend is
+// faulty, for example when it loses writes.
 func TestSuiteDetectsFaultyRegisters(t *testing.T) {
+	// A backend stores the witness, which casts the third vote in a two-node cell.
 	for fault, want := range map[string]string{"compares first": "it was lost", "answers from a replica": "an old value", anyVersion: "there is none"} {
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestSuiteAcceptsCorrectRegister$")
 		cmd.Env = append(os.Environ(), faultKey+"="+fault)
