@@ -7,9 +7,10 @@ import (
 	"github.com/chubbygo/chubby/internal/node/votes"
 )
 
-// The Raft leader measures how long a member has been up or down by counting health checks, so its
-// own pauses cannot make members look dead.
+// A long pause of the Raft leader's process does not make the other nodes look dead.
 func TestLivenessCountsChecksNotClockTime(t *testing.T) {
+	// The leader measures how long a member has been up or down by counting health checks. A paused
+	// leader runs no checks, so the pause adds nothing to that time.
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		// This Term is never begun, so it runs only the checks that the test asks for.
 		term := New(lead.Node, lead.Raft.CurrentTerm())

@@ -10,7 +10,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/allocs"
 )
 
-// A voter confirms a Raft leader's leadership only if both nodes are in the same Raft term.
+// When a Raft leader asks a follower "am I still the leader?" before serving a read, the follower
+// says yes only if their Raft term numbers match.
 func TestVoterConfirmsOnlyCurrentTerm(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		term := n.Raft.CurrentTerm()
@@ -26,8 +27,11 @@ func TestVoterConfirmsOnlyCurrentTerm(t *testing.T) {
 	})
 }
 
-// A node no longer considers itself the Raft leader once its term as leader has ended.
+// Background work that a Raft leader starts for one Raft term has no authority under any other term
+// number.
 func TestNodeConsidersItselfLeaderOnlyInCurrentTerm(t *testing.T) {
+	// That work calls Stands to check its authority. Stands must also be false after End, even
+	// though Raft still reports this node as the leader.
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		for number, want := range map[uint64]bool{n.Raft.CurrentTerm(): true, n.Raft.CurrentTerm() + 1: false} {
 			term := New(n.Node, number)

@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// A node's estimate of how long ago a write happened stays roughly correct, even after two weeks of
-// uptime.
+// A node's report of how long a lock has been held is usually accurate to within 25% or one minute,
+// whichever is more.
 func TestRevisionAgesAreApproximatelyRight(t *testing.T) {
-	// The node uses the estimate to report how long a lock has been held, and keeps only a limited
-	// number of timestamps.
+	// The node estimates the age of the write that granted the lock from a limited number of
+	// timestamps. An estimate that is marked "at least" only has to be a lower bound.
 	r := rand.New(rand.NewPCG(1, 2))
 	var c revisionTimes
 	if ago, atLeast := c.ageOf(5, time.Hour); ago != 0 || !atLeast {

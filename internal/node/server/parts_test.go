@@ -29,9 +29,11 @@ func (s *endless) nextPart(context.Context, partCall) ([]byte, bool, error) {
 	return nil, true, nil
 }
 
-// A member that sends a long response in parts closes the data source exactly once, however the
-// transfer ends, and never while it is reading from that source.
+// A node frees the resources of a client's download, such as a backup, exactly once when the
+// download is interrupted.
 func TestMultipartResponseClosesItsSourceOnce(t *testing.T) {
+	// The node sends such a response in parts, and must not close the source of those parts while
+	// it is reading a part.
 	kind := &cursorKind{"test", 1, time.Second}
 	endBusy := func(t *testing.T, r *cursorTable, s *endless) {
 		s.during = func() {
@@ -79,9 +81,10 @@ func TestMultipartResponseClosesItsSourceOnce(t *testing.T) {
 	}
 }
 
-// A node that sends a large response in chunks refuses invalid requests from the client, such as
-// asking for two chunks at once.
+// A client that downloads a large response in chunks gets an error for an invalid request, such as
+// reusing the ID of an unfinished download.
 func TestInvalidRequestsForResponsePartsAreRefused(t *testing.T) {
+	// The client must also wait for each chunk before it requests the next chunk.
 	one, other := &cursorKind{"one", 1, 0}, &cursorKind{"other", 1, 0}
 	r, s, surplus := new(cursorTable), new(endless), new(endless)
 	want := func(what string, want error) func([]byte, error) {

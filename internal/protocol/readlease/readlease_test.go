@@ -61,8 +61,8 @@ func TestVotesWaitForPromisedLease(t *testing.T) {
 	})
 }
 
-// A Raft follower refuses to grant a read lease that is too long, is for an outdated leader, or is
-// requested while the follower is voting.
+// A Raft leader speeds up reads by asking followers to postpone elections, and a follower refuses
+// unsafe requests, such as one from an outdated leader.
 func TestVoterRefusesUnsafeReadLeases(t *testing.T) {
 	// A read lease is a promise not to elect another Raft leader for a while, which lets the
 	// current leader serve reads without contacting a quorum.
@@ -82,9 +82,11 @@ func TestVoterRefusesUnsafeReadLeases(t *testing.T) {
 	})
 }
 
-// A follower that promised not to vote during the Raft leader's read lease may vote as soon as the
-// leader gives up that lease.
+// A Raft leader that has asked its followers to postpone elections can cancel that request, so that
+// a successor is elected without delay.
 func TestFollowerMayVoteOnceLeaderGivesUpLatestReadLease(t *testing.T) {
+	// The request is for a read lease: while followers promise not to vote, the leader can serve
+	// reads without contacting a quorum.
 	for _, c := range []struct {
 		name        string
 		term, round uint64

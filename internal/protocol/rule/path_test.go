@@ -52,8 +52,8 @@ func TestCleanPathNormalizesSpellings(t *testing.T) {
 	}
 }
 
-// When a key's path contains an invalid name, such as "..", the error tells the user to escape that
-// name.
+// The error for an invalid key path, such as "/x/../y", suggests a fix: percent-encode the
+// offending part, as in a URL.
 func TestPathErrorSuggestsEscaping(t *testing.T) {
 	// The advice must also work: CleanPath has to accept each name after URL escaping.
 	l := Limits{}.WithDefaults()
