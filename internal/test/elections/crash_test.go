@@ -23,9 +23,10 @@ func TestStandbySucceedsLeaderThatCrashedAndRestarted(t *testing.T) {
 	})
 }
 
-// An application leader that crashes and quickly restarts does not regain the leadership ahead of a
-// replica that was already waiting, even with a higher Priority.
+// When the application leader crashes and quickly restarts, a replica that was already waiting
+// becomes the next application leader.
 func TestStandbyTakesOverIfLeaderRestartsDuringLockDelay(t *testing.T) {
+	// The restarted replica has the higher Priority, but must not get ahead in the queue.
 	run(t, "", 1, withDir, func(s *stage) {
 		// LockDelay keeps the lock unavailable after the crash, until the leader has restarted.
 		delay := chubby.LockDelay(10 * time.Second)

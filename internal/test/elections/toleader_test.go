@@ -43,9 +43,11 @@ func TestToLeaderWarnsOfUnusableAddress(t *testing.T) {
 	}
 }
 
-// When leadership moves, the ToLeader HTTP middleware closes event streams of GET requests at once,
-// but gives other responses time to finish.
+// An HTTP client that is subscribed to server-sent events from the application leader does not
+// delay the handover to another replica.
 func TestSwitchoverClosesEventStreamsAndDrainsOthers(t *testing.T) {
+	// A subscription never finishes, so the ToLeader middleware closes it at once. Other responses,
+	// including an event stream that responds to a POST, get time to finish.
 	for _, tc := range []struct {
 		name, method, contentType string
 		floods                    bool // the client reads nothing, so the handler's write blocks

@@ -78,9 +78,11 @@ func TestReplayExplainsWhyGoRuntimeIsUnsupported(t *testing.T) {
 	}
 }
 
-// compareTraces accepts two test runs that print the same execution traces in any order, and fails
-// if the traces differ or there are none.
+// The tool that checks whether tests are deterministic accepts two runs only if both print the same
+// checksums, in any order.
 func TestCompareTracesIgnoresOnlyOrder(t *testing.T) {
+	// A trace is a checksum of the events in one test. Two runs that print no traces prove nothing,
+	// so that is an error too.
 	const a, b, c = "x.go:1: replay: A, trace 0a\n", "replay: B, trace 0b\n", "replay: B, trace 0c\n"
 	if n, err := compareTraces(a+"ok 1s\n"+b, b+a+"ok 2s\n"); n != 2 || err != nil {
 		t.Errorf("the same traces in another order: %d, %v", n, err)

@@ -32,11 +32,12 @@ func quietly(t *testing.T, kind Kind, times int) {
 	}
 }
 
-// Reads do not hang when half of the voters die just before another member becomes a voter.
+// If a voter dies while a new voter is being added, the Raft leader still serves reads once the new
+// voter restores the quorum.
 func TestReadsFinishWhenVotersDieDuringPromotion(t *testing.T) { quietly(t, NewVoter, 3) }
 
-// A cell keeps its data when its machines are replaced one by one, each as soon as the previous
-// replacement is ready or reports HEALTHY.
+// A cell keeps its data when an operator replaces its machines one by one, waiting only for each
+// new node to pass a health check.
 func TestCellSurvivesReplacingMachinesOneByOne(t *testing.T) { quietly(t, Rolling, 4) }
 
 // While every node's logger hangs, the cell still elects a new Raft leader, and a lock holder
@@ -56,8 +57,8 @@ func TestClientKeepsLockWhenItsMemberStalls(t *testing.T) { quietly(t, Silence, 
 // Raft leader is elected.
 func TestLocksAreFreeAfterAllMembersRestart(t *testing.T) { quietly(t, Deploy, 2) }
 
-// The members do not wait forever for a Raft leader whose heartbeats arrive but whose large
-// messages are dropped.
+// Writes to the cell resume even if the network keeps dropping the Raft leader's large packets
+// while delivering its heartbeats.
 func TestCellRecoversWhenLeaderLosesLargePackets(t *testing.T) { quietly(t, Narrow, 2) }
 
 // A member whose disk was restored to an older state never helps to elect a Raft leader that lacks

@@ -109,8 +109,8 @@ var cases = map[string]func(t *testing.T, note func(...any)){
 	},
 }
 
-// The tool that makes test runs reproducible must make this sample test behave identically whenever
-// the random seed is the same.
+// Code that uses goroutines, timers and random numbers behaves identically each time the project's
+// deterministic test runner, replay, runs it with the same seed.
 func TestCases(t *testing.T) {
 	// Each case logs a hash of nondeterministic events, such as goroutine switches. The replay tool
 	// compares the hashes of two runs.
