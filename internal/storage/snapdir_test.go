@@ -102,10 +102,10 @@ func TestNewestSnapshotIsFoundAfterUpgradeOrDowngrade(t *testing.T) {
 	wantStored(t, s, 1)
 }
 
-// A node starts from its current snapshot even if the file of its previous snapshot is damaged,
-// missing or wrong.
+// A damaged file left over from an earlier Raft snapshot does not prevent a node from starting.
 func TestDamagedOlderSnapshotFileIsIgnored(t *testing.T) {
 	t.Parallel()
+	// The store keeps the previous snapshot as a fallback, and so reads that file at startup too.
 	for name, harm := range map[string]func(newest, older string) error{
 		"cut off": func(_, older string) error { return os.Truncate(older, 5000) },
 		"empty":   func(_, older string) error { return os.Truncate(older, 0) },

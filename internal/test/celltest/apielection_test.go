@@ -171,8 +171,7 @@ func TestRunLeaderIsCanceledOnlyByItsCaller(t *testing.T) {
 	}
 }
 
-// Leader and ObserveLeader report the elected leader's fencing token, on members and on remote
-// clients.
+// A process that asks who leads the application also learns that leader's fencing token.
 func TestLeaderInfoIncludesFencingToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
@@ -195,8 +194,8 @@ func TestLeaderInfoIncludesFencingToken(t *testing.T) {
 	})
 }
 
-// An empty LeaderInfo marshals to JSON without an error, because programs also serve LeaderInfo
-// while no leader is elected.
+// The struct that describes the application's current leader can be encoded as JSON even when
+// nobody leads and the struct is empty.
 func TestEmptyLeaderInfoMarshalsToJSON(t *testing.T) {
 	if _, err := json.Marshal(chubby.LeaderInfo{}); err != nil {
 		t.Error(err)

@@ -159,8 +159,8 @@ func (d dialCount) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return c, err
 }
 
-// After all members restart, each remote client first reconnects to a single member and dials the
-// other members later, so that fewer handshakes delay recovery.
+// To avoid flooding a cell that has just restarted, each client reconnects to only one node at
+// first.
 func TestClientsReconnectToOneMemberFirst(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -334,8 +334,8 @@ func TestLockAndWatchSurviveOverloadedMember(t *testing.T) {
 	})
 }
 
-// A write that reports success is really stored, even if an overloaded node has just refused the
-// client's attempt to reconnect.
+// After a client's write is interrupted by a failed reconnection, the client's next write is really
+// stored, not mistaken for a retry of the first.
 func TestRefusedReconnectLosesNoWrite(t *testing.T) {
 	t.Parallel()
 	// The cell recognizes retries by their sequence number. If the client reused a number, the cell

@@ -605,8 +605,8 @@ func TestHandleSurvivesRaftLeaderCrash(t *testing.T) {
 	})
 }
 
-// A key that is set to be deleted when its client closes it is still deleted eventually if the
-// Close call times out during a network partition.
+// If a client's request to release a temporary key times out during a network partition, the key is
+// still deleted once the network recovers.
 func TestUncertainHandleCloseCompletesLater(t *testing.T) {
 	t.Parallel()
 	// An ephemeral key is deleted when the last Handle on the key is closed.
