@@ -36,9 +36,10 @@ func TestDurationsFillCumulativeBuckets(t *testing.T) {
 	}
 }
 
-// The sliding-window statistics report the correct total for the last hour and maximum for the last
-// minute when events arrive at random times.
+// A node's statistics about recent events, such as the number of expired sessions in the last hour,
+// match the events that really happened in that period.
 func TestSlidingWindowsReportCorrectTotalAndMaximum(t *testing.T) {
+	// The test covers the total for the last hour and the maximum for the last minute.
 	synctest.Test(t, func(t *testing.T) {
 		type event struct {
 			at   time.Time

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A node waits longer before it considers another node unreachable, but only if it has seen a slow
-// response in the last few seconds.
+// After a slow response from any peer, a node raises its Raft timeouts for a few seconds, so that
+// slow peers are not mistaken for dead ones.
 func TestTimeoutFollowsRecentSlowResponses(t *testing.T) {
 	// The timeout is four times the slowest recent response, kept between a minimum and a maximum.
 	synctest.Test(t, func(t *testing.T) {

@@ -6,8 +6,10 @@ import (
 	"time"
 )
 
-// The retry pause doubles from Min to Max with up to 25% jitter, and Reset starts it over.
+// When a node or client retries a failed operation, the wait roughly doubles with each attempt
+// until it reaches a limit.
 func TestPauseDoublesUpToMaxWithJitter(t *testing.T) {
+	// Jitter shortens each wait by up to 25%. The second round checks that Reset returns to Min.
 	p := Pause{Min: 3 * time.Millisecond, Max: 20 * time.Millisecond}
 	for round := range 2 {
 		for i, full := range []time.Duration{3, 6, 12, 20, 20} {
@@ -20,7 +22,8 @@ func TestPauseDoublesUpToMaxWithJitter(t *testing.T) {
 	}
 }
 
-// Periodic timers that started at different times are aligned so that they fire together.
+// A node runs all periodic tasks that have the same interval at the same instant, so that an idle
+// process wakes up less often.
 func TestTogetherAlignsPeriodicTimers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()

@@ -144,9 +144,10 @@ func TestInvalidationDropsOnlyItsKey(t *testing.T) {
 	})
 }
 
-// A cache drops all keys when a request to the Raft leader fails, and fills again when the leader
-// is back.
+// A client that caches keys in memory discards them all when it loses contact with the Raft leader,
+// so that it cannot return outdated values.
 func TestCacheEmptiesWhenLeaderIsLost(t *testing.T) {
+	// Nodes use the same cache. The last step checks that caching resumes when the leader is back.
 	inBubble(t, func(t *testing.T, k *Cache, l *leader) {
 		fill(t, k, "/f")
 		l.mu.Lock()

@@ -128,11 +128,12 @@ func TestMembershipChangesRunOneAtATime(t *testing.T) {
 	})
 }
 
-// A Raft leader can confirm that it still leads even when the quorum depends on a voter that was
-// added during the check.
+// A read that is blocked because one of two voters is dead can complete once a third voter is
+// added.
 func TestQuorumCheckCountsNewlyPromotedVoter(t *testing.T) {
-	// One of two voters is dead when the leader starts waiting. Raft can still commit a third voter's
-	// addition, because the new voter already counts for that log entry.
+	// Before it serves a read, the Raft leader waits for a quorum to confirm that it still leads.
+	// One of two voters is dead when the leader starts waiting. Raft can still commit a third
+	// voter's addition, because the new voter already counts for that log entry.
 	inCell(t, 3, func(t *testing.T, b *bench, lead *testNode) {
 		var others []*testNode
 		for _, s := range b.nodes {

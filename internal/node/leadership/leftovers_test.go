@@ -8,8 +8,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// The Raft leader deletes the thousands of ephemeral keys of an expired session in several log
-// entries.
+// When an expired session leaves thousands of keys to delete, the Raft leader deletes them in
+// batches, so that other writes are not held up.
 func TestKeysOfLargeExpiredSessionAreDeletedInBatches(t *testing.T) {
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		if r, err := n.do(&command.Command{Kind: command.KindRaiseLevel, Term: n.Raft.CurrentTerm(), Level: 2}); err != nil || r.Code != command.OK {

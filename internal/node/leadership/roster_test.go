@@ -7,7 +7,8 @@ import (
 	"github.com/chubbygo/chubby/internal/node/votes"
 )
 
-// A long pause of the Raft leader's process does not make the other nodes look dead.
+// A Raft leader that resumes after a long pause does not conclude that its followers have died in
+// the meantime.
 func TestLivenessCountsChecksNotClockTime(t *testing.T) {
 	// The leader measures how long a member has been up or down by counting health checks. A paused
 	// leader runs no checks, so the pause adds nothing to that time.

@@ -27,11 +27,11 @@ func TestVoterConfirmsOnlyCurrentTerm(t *testing.T) {
 	})
 }
 
-// Background work that a Raft leader starts for one Raft term has no authority under any other term
-// number.
+// A node's internal check "am I the Raft leader in term N?" says yes only if N is the current Raft
+// term.
 func TestNodeConsidersItselfLeaderOnlyInCurrentTerm(t *testing.T) {
-	// That work calls Stands to check its authority. Stands must also be false after End, even
-	// though Raft still reports this node as the leader.
+	// The leader's background tasks make this check by calling Stands. Stands must also be false
+	// after End, even though Raft still reports this node as the leader.
 	inCell(t, 1, func(t *testing.T, _ *bench, n *testNode) {
 		for number, want := range map[uint64]bool{n.Raft.CurrentTerm(): true, n.Raft.CurrentTerm() + 1: false} {
 			term := New(n.Node, number)

@@ -6,11 +6,12 @@ import (
 	"time"
 )
 
-// A node's report of how long a lock has been held is usually accurate to within 25% or one minute,
-// whichever is more.
+// A node that stores only a sample of past timestamps can still estimate roughly how long a lock
+// has been held.
 func TestRevisionAgesAreApproximatelyRight(t *testing.T) {
 	// The node estimates the age of the write that granted the lock from a limited number of
-	// timestamps. An estimate that is marked "at least" only has to be a lower bound.
+	// timestamps. An estimate may be too low by 25% or one minute, whichever is more. An estimate
+	// that is marked "at least" only has to be a lower bound.
 	r := rand.New(rand.NewPCG(1, 2))
 	var c revisionTimes
 	if ago, atLeast := c.ageOf(5, time.Hour); ago != 0 || !atLeast {
