@@ -82,10 +82,12 @@ func wantLocksKept(t *testing.T, locks []*chubby.Lock) {
 	}
 }
 
-// Remote clients with 2 s leases keep their locks through a total network outage, even if one
-// member stays unavailable afterwards.
+// Clients with 2 s leases still hold their locks after a 4.5 s network outage that takes down the
+// whole cell.
 func TestShortLeaseHolderReconnectsInTime(t *testing.T) {
 	t.Parallel()
+	// One member stays unusable after the outage. A client that spent too long trying that member
+	// would miss the time to renew its lease.
 	for _, tc := range []struct {
 		name       string
 		dropsDials bool

@@ -106,8 +106,8 @@ func TestWitnessLosesVoteWhenNoNodeConfiguresIt(t *testing.T) {
 	})
 }
 
-// When a two-node cell with an external tie-breaker gains a third node, the new node reports ready
-// only after the tie-breaker has lost its vote.
+// A third node added to a two-node cell reports ready only once the cell no longer depends on an
+// external tie-breaker, such as S3, for its quorum.
 func TestWitnessLosesVoteBeforeThirdNodeIsReady(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
@@ -122,8 +122,8 @@ func TestWitnessLosesVoteBeforeThirdNodeIsReady(t *testing.T) {
 	})
 }
 
-// A cell that grows from two nodes to three survives a Raft leader crash as soon as the third node
-// reports ready, even after recent network partitions.
+// After repeated network partitions between a cell's two nodes, a newly added third node reports
+// ready only once the cell can survive a crash.
 func TestThirdNodeIsUnreadyWhileLeaderRunsAlone(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {
@@ -142,8 +142,8 @@ func TestThirdNodeIsUnreadyWhileLeaderRunsAlone(t *testing.T) {
 	})
 }
 
-// A node that joins a two-node cell does not report ready until the cell can survive a crash of the
-// Raft leader.
+// When a cell grows from two nodes to three, the third node reports ready only once the cell can
+// survive a crash of the Raft leader.
 func TestThirdNodeIsUnreadyWhileWitnessIsOutdated(t *testing.T) {
 	// Because the store refuses writes, the witness cannot record that the follower has caught up
 	// after the partition, and so would not vote for the follower.

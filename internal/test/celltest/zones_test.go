@@ -179,8 +179,8 @@ func TestRollingUpdateIntoOneZoneKeepsQuorum(t *testing.T) {
 	}, expectThree, zones.setZone)
 }
 
-// After two of five voters die, a new replica reports ready only once a rolling update can safely
-// stop another old replica.
+// If two of five voters crash while a new replica is joining, that replica reports ready only once
+// the cell can survive a third crash.
 func TestReplicaInFullZoneWaitsForDemotionOfDeadVoters(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

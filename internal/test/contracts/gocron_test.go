@@ -102,8 +102,8 @@ func TestGocronLockerRunsJobOncePerInterval(t *testing.T) {
 	})
 }
 
-// With recipes.Elector, only the leader's gocron scheduler runs the job, and another scheduler
-// takes over when the leader dies.
+// When three replicas schedule the same periodic job with the gocron library, chubby's leader
+// election makes the job run once per interval, not three times.
 func TestGocronElectorRunsJobOnlyOnLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3)

@@ -8,9 +8,11 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// A healthy standby takes over from a leader that crashes, even if that leader restarts with a
-// higher priority before its lease expires.
+// A RunLeader replica that crashes while leading and restarts at once is succeeded by a healthy
+// standby, so that a crash loop cannot monopolize the leadership.
 func TestStandbySucceedsLeaderThatCrashedAndRestarted(t *testing.T) {
+	// The crashing replica has a higher priority than the standby, and restarts before its old lease
+	// expires.
 	run(t, "", 1, withDir, func(s *stage) {
 		s.supervise("crashing", 10*time.Second, 0, false, ordered(1))
 		s.on(0, healthy, ordered(0))

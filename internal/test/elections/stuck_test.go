@@ -50,8 +50,8 @@ func (s *stage) leadingCandidate() chubby.Candidate {
 	return list[0]
 }
 
-// When a leader is told to step down but its function does not return, the status page, the metrics
-// and the leader's liveness probe all report it as stuck.
+// Monitoring reports a replica as stuck if the function passed to RunLeader is still running
+// long after its context was cancelled.
 func TestStuckLeaderIsReportedUntilItReturns(t *testing.T) {
 	run(t, "", 2, withDir, func(s *stage) {
 		own, other := chubbyhttp.Handler("", s.cell.Node(0)), chubbyhttp.Handler("", s.cell.Node(1))
