@@ -75,8 +75,8 @@ func TestObserveYieldsFileOfNewCell(t *testing.T) {
 	})
 }
 
-// After a cell is replaced by a new one, a client that read a key from the old cell gets the new
-// value from the FastGet method.
+// After a cell is lost and replaced, an existing client can read a key written to the new cell with
+// FastGet (a read from one node's memory).
 func TestFastGetDoesNotWaitForRevisionOfOldCell(t *testing.T) {
 	withReplaceableCell(t, func(t *testing.T, cell replaceableCell) {
 		// FastGet waits for a node to catch up with the revision that the client last saw. These

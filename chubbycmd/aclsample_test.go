@@ -7,8 +7,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// When the "chubby acl" command changes the permissions of a large directory, the command warns
-// that some keys inside may keep their old permissions.
+// The "chubby acl" command, which sets permissions on a key prefix, says so when it has checked
+// only the first 100 keys for conflicting permissions.
 func TestACLWithoutRecursionSamplesLargeTree(t *testing.T) {
 	// Without -r, a key that has its own access control lists is unaffected. To stay fast, the
 	// command looks for such keys only among the first 100.

@@ -62,8 +62,8 @@ func TestACLOfDirectoryAppliesToOlderKeys(t *testing.T) {
 	})
 }
 
-// Denying read access to a directory also protects the files that were created in it before access
-// control was turned on.
+// Restricting who may read a key prefix, such as /secret, also protects keys that were stored under
+// that prefix before access control was turned on.
 func TestDenyingDirectoryReadProtectsOlderFiles(t *testing.T) {
 	useCell(t)
 	runScript(t, []scriptLine{

@@ -57,7 +57,8 @@ func TestLeaderWithoutValueIsNamedOnStderr(t *testing.T) {
 	}
 }
 
-// If the leader does not step down in time, chubby switchover times out and suggests chubby evict.
+// If the application's leader ignores an operator's request to step down, the command-line tool
+// suggests "chubby evict", which takes the leadership away by force.
 func TestSwitchoverThatTimesOutSuggestsEvict(t *testing.T) {
 	t.Parallel()
 	o := operate(t, 1, false, listenAnywhere, func(o *chubby.Options) { o.SessionLease = time.Minute })

@@ -10,7 +10,7 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// The client commands parse and validate CHUBBY_ environment variables by the same rules as a node.
+// The command-line tool parses CHUBBY_ environment variables by the same rules as the Go library.
 func TestCommandsAndNodesParseEnvVariablesAlike(t *testing.T) {
 	home := bare(t)
 	secret := write(t, filepath.Join(home, "secret"), strings.Repeat("x", 32))

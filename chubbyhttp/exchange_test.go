@@ -293,11 +293,12 @@ func TestFollowerAbortsRequestsToUnreachableLeader(t *testing.T) {
 	})
 }
 
-// New HTTP requests time out with status 503 instead of hanging when a stuck HTTP handler keeps the
-// application leader from stepping down.
+// HTTP middleware that routes requests to the application's leader responds with status 503,
+// instead of hanging, when that leader is stuck while stepping down.
 func TestWaitLimitAppliesDuringDrain(t *testing.T) {
-	// A resigning leader first waits for its running requests to finish. Each new request waits for
-	// as long as the Wait setting of the replica that received the request.
+	// A resigning leader serves no new requests, and waits for its running requests to finish. Here
+	// one of those never finishes. Each new request waits for as long as the Wait setting of the
+	// replica that received the request.
 	var finish chan struct{}
 	inService(t, func(http.ResponseWriter, *http.Request) { <-finish }, func(t *testing.T, s *service) {
 		finish = make(chan struct{})

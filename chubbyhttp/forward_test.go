@@ -138,9 +138,10 @@ func TestHandlerDoesNotSeeFollowerCertificate(t *testing.T) {
 	wantPrefix(t, summarize(follower.Transport.RoundTrip(r)), "200 1")
 }
 
-// A follower forwards a connection upgrade (as for WebSockets) to an HTTPS leader, although
-// replicas normally use HTTP/2, which has no upgrades.
+// HTTP middleware that forwards requests to the application's leader can also forward WebSocket
+// connections when that leader serves HTTPS.
 func TestFollowerForwardsConnectionUpgradeToHTTPSLeader(t *testing.T) {
+	// Over HTTPS, replicas normally use HTTP/2, which cannot upgrade a connection.
 	node := openNode(t)
 	leader := site{tls: true, next: func(w http.ResponseWriter, _ *http.Request) {
 		serveSocket(w, func() {})
@@ -168,9 +169,11 @@ func TestOrdinaryTransportForwardsToHTTPSLeader(t *testing.T) {
 	wantPrefix(t, follower.ask(t, "POST", "/", "x"), "200 x")
 }
 
-// A replica can forward an HTTP request to the application leader through a proxy, even if the
-// request's Host header names a different server.
+// An HTTP request that a replica forwards to the application's leader still arrives when traffic
+// between replicas must pass through an HTTP proxy server.
 func TestForwardingThroughProxyTargetsLeader(t *testing.T) {
+	// The proxy must be asked for the leader's address, not for the public host name in the
+	// client's Host header.
 	node := openNode(t)
 	for _, custom := range []bool{false, true} {
 		t.Run(fmt.Sprint("RoundTripper=", custom), func(t *testing.T) {

@@ -8,9 +8,10 @@ import (
 	"time"
 )
 
-// The benchmark detects leaderless gaps and overlapping leaders, even if the pods' log lines arrive
-// out of order.
+// A benchmark that runs chubby on Kubernetes can tell from the replicas' logs when no replica was
+// leading, or two were leading at once.
 func TestPeriodsFindGapsAndOverlappingLeaders(t *testing.T) {
+	// The logs of different replicas can arrive out of order.
 	then := now() - time.Minute
 	line := func(word string, second int) string {
 		return fmt.Sprint(word, " ", int64(then+time.Duration(second)*time.Second))

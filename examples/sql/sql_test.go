@@ -57,9 +57,11 @@ func do(t *testing.T, db *sql.DB, level sql.IsolationLevel, s fence.Sequencer) e
 	}
 }
 
-// On real databases, no lock holder commits after its successor, even with concurrent writers or a
-// holder that pauses in or between transactions.
+// On real SQL databases, package sqlfence never lets a former lock holder commit a transaction
+// after a newer holder has committed one.
 func TestGuardRejectsStaleHoldersInRealDatabases(t *testing.T) {
+	// The cases include concurrent writers, and a holder that pauses during a transaction or
+	// between two transactions.
 	for name, d := range databases(t) {
 		for _, level := range d.levels {
 			t.Run(name+"/"+strings.ReplaceAll(level.String(), " ", ""), func(t *testing.T) {

@@ -107,8 +107,8 @@ func forDoAndCheck(t *testing.T, test func(t *testing.T, server *fakePostgres, g
 	}
 }
 
-// Goroutines that share a SQL fencing check take turns, so that they do not fill the database with
-// blocked transactions.
+// Package sqlfence, which locks a database row to check a fencing token, lets only one of a lock
+// holder's goroutines wait in the database at a time.
 func TestOnlyOneGoroutinePerGuardWaitsForRowLock(t *testing.T) {
 	// Each fenced transaction locks the row that stores the newest token. A Guard lets only one of
 	// its goroutines wait for that row.

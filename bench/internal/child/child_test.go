@@ -8,9 +8,10 @@ import (
 	"testing"
 )
 
-// When a child process is killed, OnLine receives all its complete output lines before OnExit runs,
-// but not its unfinished last line.
+// The helper that runs subprocesses for benchmarks delivers every complete line that a killed
+// process printed, and only then reports the exit.
 func TestKilledProcessDeliversCompleteLinesBeforeExit(t *testing.T) {
+	// The unfinished last line, "thr", must be dropped.
 	var got []string
 	err := Run(exec.Command("sh", "-c", `printf 'one\ntwo\nthr'; kill -9 $$`), Options{
 		OnLine: func(line string) { got = append(got, line) },

@@ -39,9 +39,11 @@ func TestGroupListenerReportsSignals(t *testing.T) {
 	}
 }
 
-// The "chubby lock" command passes signals on to the program that it runs, unless the program's
-// process group has just received the same signal.
+// When a shell sends a signal to both the "chubby lock" command and the program that the command
+// runs, the program receives the signal only once.
 func TestSignalIsNotForwardedToAlreadySignalledGroup(t *testing.T) {
+	// The command normally forwards signals. A shell signals the whole process group, so a
+	// forwarded copy would be a duplicate.
 	const s, start = syscall.SIGHUP, time.Hour
 	for name, c := range map[string]struct {
 		reportAt time.Duration // when the group signal is reported, relative to the first request
