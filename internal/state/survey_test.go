@@ -64,8 +64,8 @@ func TestLockOverviewListsLongestWaitsFirst(t *testing.T) {
 	}
 }
 
-// When access control lists are in use, the lock overview shows only the locks that everyone may
-// read.
+// The status web page shows only locks that every user may read, so that it does not reveal the
+// names of restricted locks.
 func TestLockOverviewShowsOnlyPublicLocks(t *testing.T) {
 	m := crowd(t, 5)
 	set := func(path, data string) {

@@ -81,10 +81,11 @@ func TestMultipartResponseClosesItsSourceOnce(t *testing.T) {
 	}
 }
 
-// A client that downloads a large response in chunks gets an error for an invalid request, such as
-// reusing the ID of an unfinished download.
+// When a node sends a large response in chunks, a client that asks for a chunk in an invalid way
+// gets an error.
 func TestInvalidRequestsForResponsePartsAreRefused(t *testing.T) {
-	// The client must also wait for each chunk before it requests the next chunk.
+	// The client gives each response a number, and must not reuse the number of an unfinished
+	// response. The client must also wait for each chunk before it requests the next chunk.
 	one, other := &cursorKind{"one", 1, 0}, &cursorKind{"other", 1, 0}
 	r, s, surplus := new(cursorTable), new(endless), new(endless)
 	want := func(what string, want error) func([]byte, error) {

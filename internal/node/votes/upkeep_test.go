@@ -88,9 +88,11 @@ func TestLeaderChoosesMembershipChangeByMemberHealth(t *testing.T) {
 	}
 }
 
-// In cells of up to ten members, the Raft leader replaces dead voters in a limited number of steps,
-// and no step reduces the number of failures that the cell can tolerate.
+// While the Raft leader replaces dead voters, the number of further failures that the cell can
+// survive never drops.
 func TestLargeCellReplacesDeadVotersSafely(t *testing.T) {
+	// The test tries cells of up to ten members. Each step is one membership change, and the steps
+	// must come to an end. The number may drop only in a cell that has too many voters.
 	try := func(letters string, rules Rules) {
 		cell := tableOf(letters, rules)
 		count := func() (voters, margin int) {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Moving the application's leadership by hand reports success even if the cell is lost midway and
-// the new leader is elected in a replacement cell.
+// A request to move the application's leadership to another replica finishes when that replica
+// takes over, even if the cluster was re-created in the meantime.
 func TestSwitchoverSeesLeaderOfNewCell(t *testing.T) {
 	// Lock generations start over in a new cell, so the new leader can have the same generation as
 	// the old leader.

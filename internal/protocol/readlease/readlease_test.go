@@ -61,8 +61,8 @@ func TestVotesWaitForPromisedLease(t *testing.T) {
 	})
 }
 
-// A Raft leader speeds up reads by asking followers to postpone elections, and a follower refuses
-// unsafe requests, such as one from an outdated leader.
+// A follower gives a Raft leader permission to serve reads on its own only when that cannot lead to
+// stale reads.
 func TestVoterRefusesUnsafeReadLeases(t *testing.T) {
 	// A read lease is a promise not to elect another Raft leader for a while, which lets the
 	// current leader serve reads without contacting a quorum.

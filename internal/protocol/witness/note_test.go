@@ -135,10 +135,11 @@ func TestOnlyNewerDisklessCellMayTakeOverWitnessStore(t *testing.T) {
 	}
 }
 
-// A two-node cell breaks election ties with a JSON record in S3, and parsing a malformed record
-// never returns half-read data.
+// The parser of the JSON state that a cell can keep in S3 returns an empty result for invalid
+// input, never a partly filled one.
 func FuzzParseNote(f *testing.F) {
-	// The JSON records which nodes may get the witness's vote.
+	// The witness, which casts the third vote in a two-node cell, stores this JSON. The JSON
+	// records which nodes may get the witness's vote.
 	f.Add([]byte(`{"Cell":"c","Witness":"witness/W","Term":2,"Holders":["a.1","b.1"],"Writes":3,"Acked":{"Term":2,"Index":9}}`))
 	f.Add([]byte(`{"Holders":["a.1"],"Term":"two"}`))
 	f.Fuzz(func(t *testing.T, value []byte) {

@@ -73,8 +73,8 @@ func TestWitnessAcksEntryOnlyIfReplicatedOrLeaderIsAlone(t *testing.T) {
 	}
 }
 
-// In a two-node cell, a follower may take over as Raft leader only after receiving the writes that
-// it missed in every outage, not just the latest.
+// With two nodes and S3 as the third Raft voter, a follower that lacks committed writes cannot
+// become Raft leader, even after repeatedly disconnecting.
 func TestFollowerMustCatchUpOnAllOutagesOfTheTerm(t *testing.T) {
 	// During the first outage, the Raft leader commits up to index 9 with the witness's vote.
 	var g Grant

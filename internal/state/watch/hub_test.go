@@ -276,8 +276,8 @@ func BenchmarkWatchPublish(b *testing.B) {
 	}
 }
 
-// When a follower catches up by installing a Raft snapshot, only the watches that missed changes as
-// a result fail with an error.
+// When a follower installs a Raft snapshot, a watch on that follower fails only if the watch may
+// have missed changes.
 func TestWatchFromSnapshotStateMissesNothing(t *testing.T) {
 	// Both watches are open before the snapshot of revision 20 is installed. The early watch starts
 	// after revision 1, and the late watch starts after revision 20.
