@@ -71,7 +71,8 @@ func TestLockerRunsJobOncePerInterval(t *testing.T) {
 	})
 }
 
-// A Locker rejects invalid arguments such as an empty job name.
+// recipes.Locker, a distributed lock for scheduled jobs, rejects invalid arguments such as an empty
+// job name.
 func TestLockerRejectsInvalidArguments(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Leader().Client

@@ -83,8 +83,8 @@ func TestStaleGroupMemberCannotOverwriteMemberOfNewCell(t *testing.T) {
 	})
 }
 
-// Once one process has completed an hourly job, another process's failed attempt does not make the
-// job run again in that hour.
+// An hourly job that has succeeded does not run again in that hour, even if an earlier, stalled
+// attempt then fails.
 func TestFailedJobOfOldCellDoesNotCauseRerunInNewCell(t *testing.T) {
 	// The failing attempt starts first. While it runs, the cell loses all its data, and the second
 	// attempt succeeds in the new cell.
@@ -115,8 +115,8 @@ func TestFailedJobOfOldCellDoesNotCauseRerunInNewCell(t *testing.T) {
 	})
 }
 
-// A client that waits for other clients to finish their work gets an error if the cell loses its
-// record of who has finished.
+// A client waiting at a distributed barrier gets an error if the cell loses all its data during the
+// wait.
 func TestBarrierLeaveIsUncertainAfterCellIsReplaced(t *testing.T) {
 	// Other parties complete the same barrier in the new cell, which must not count as success.
 	withReplicas(t, func(t *testing.T, cell *chubbytest.Cell) {

@@ -249,9 +249,11 @@ func TestShardsRunHandsOverShardsOnError(t *testing.T) {
 	})
 }
 
-// A worker process that reconnects while the cell's disks are full is assigned work again once disk
-// space is freed.
+// recipes.Shards, which divides work among processes, resumes the work after an outage in which the
+// cell's disks were temporarily full.
 func TestShardsInstanceRejoinsAfterFullDisk(t *testing.T) {
+	// The instance loses its session in a partition. Rejoining needs a write, which the cell
+	// refuses until disk space is freed.
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()
 		floor, s := newFloor(t), mustShards(t, cell.Node(0).Client, 3)

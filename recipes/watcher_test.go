@@ -94,8 +94,10 @@ func TestWatcherUpdateIsDeliveredAfterOutage(t *testing.T) {
 	})
 }
 
-// Watcher.Update returns a permanent error, such as ErrIsDir, to its caller instead of retrying.
+// recipes.Watcher, which notifies other processes by writing to a key, returns an error if it is
+// given a directory instead of a writable key.
 func TestWatcherUpdateReturnsPermanentError(t *testing.T) {
+	// Retrying cannot fix this error, so Update must return it to the caller.
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Leader().Client
 		_, err := c.Create(within(t, time.Minute), "/policy", nil, chubby.CreateOptions{Dir: true})

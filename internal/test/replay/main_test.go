@@ -78,11 +78,11 @@ func TestReplayExplainsWhyGoRuntimeIsUnsupported(t *testing.T) {
 	}
 }
 
-// The tool that checks whether tests are deterministic accepts two runs only if both print the same
-// checksums, in any order.
+// The tool that detects nondeterministic tests reports an error if a test behaves differently when
+// it is run a second time.
 func TestCompareTracesIgnoresOnlyOrder(t *testing.T) {
 	// A trace is a checksum of the events in one test. Two runs that print no traces prove nothing,
-	// so that is an error too.
+	// so that is an error too. The order in which the tests print their traces does not matter.
 	const a, b, c = "x.go:1: replay: A, trace 0a\n", "replay: B, trace 0b\n", "replay: B, trace 0c\n"
 	if n, err := compareTraces(a+"ok 1s\n"+b, b+a+"ok 2s\n"); n != 2 || err != nil {
 		t.Errorf("the same traces in another order: %d, %v", n, err)

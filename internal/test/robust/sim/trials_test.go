@@ -32,8 +32,8 @@ func quietly(t *testing.T, kind Kind, times int) {
 	}
 }
 
-// If a voter dies while a new voter is being added, the Raft leader still serves reads once the new
-// voter restores the quorum.
+// Reads do not hang when a voter dies while another voter is being added, as long as the enlarged
+// cell has a quorum.
 func TestReadsFinishWhenVotersDieDuringPromotion(t *testing.T) { quietly(t, NewVoter, 3) }
 
 // A cell keeps its data when an operator replaces its machines one by one, waiting only for each
