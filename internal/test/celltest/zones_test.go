@@ -210,3 +210,29 @@ func TestReplicaInFullZoneWaitsForDemotionOfDeadVoters(t *testing.T) {
 		}
 	}, expectThree, zones.setZone)
 }
+
+// A cell that runs in one availability zone keeps its data when a rolling update adds two replicas
+// in other zones, and both crash soon after they start.
+func TestCrashingReplicasInNewZonesKeepQuorum(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	const zones zoneLayout = "aaaaa" + "bc"
+	inBubble(t, 5, func(t *testing.T, cell *chubbytest.Cell) {
+		mustSet(t, cell.Leader(), "/kept", "")
+		time.Sleep(15 * time.Second) // let the first replicas pass their trial
+		for old := range 2 {
+			if err := cell.Node(cell.Add()).WaitReady(within(t, time.Minute)); err != nil {
+				t.Fatal(err)
+			}
+			cell.Stop(old)
+		}
+		// The new replicas are still on trial after this time. If zone a were cut to one vote
+		// meanwhile, they would have two of the three votes.
+		time.Sleep(5 * time.Second)
+		cell.Crash(5)
+		cell.Crash(6)
+		if _, err := cell.Node(2).Get(within(t, 10*time.Second), "/kept"); err != nil {
+			t.Errorf("read after the crashes: %v", err)
+		}
+	}, zones.setZone, func(o *chubby.Options) { o.Expect = 5 })
+}
