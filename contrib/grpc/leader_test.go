@@ -224,8 +224,8 @@ func TestRollingRestartLosesNoCall(t *testing.T) {
 	}
 }
 
-// A gRPC server refuses a call after it has resigned as leader, or if the call's metadata shows
-// that a newer leader exists.
+// A gRPC server that has resigned as application leader refuses calls, and so does a leader whose
+// caller already knows of a newer leader.
 func TestNonLeaderRefusesCalls(t *testing.T) {
 	cell := chubbytest.NewCell(t, 1)
 	next := &resource{made: make(map[string]int)}

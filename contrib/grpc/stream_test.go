@@ -223,8 +223,8 @@ func TestLeaderOfOtherElectionRefusesCall(t *testing.T) {
 	})
 }
 
-// If an application's leader publishes the unusable address [::]:80, gRPC calls to that leader fail
-// with an error that explains how to fix the address.
+// If an application leader that is not a cell member publishes the unusable address [::]:80, gRPC
+// calls to that leader fail with advice on fixing the address.
 func TestWildcardAddressErrorNamesTheFix(t *testing.T) {
 	// The leader is a remote client. For a member, chubby would substitute the member's host.
 	inChat(t, func(t *testing.T, c *chat) {

@@ -28,8 +28,8 @@ func TestManifestsPassZone(t *testing.T) {
 	}
 }
 
-// Both Kubernetes manifests spread pods over zones and machines, and still schedule and spread them
-// if the machines have no zone label.
+// Both Kubernetes manifests ask to spread pods over zones and machines only as a preference, so
+// that machines without a zone label remain usable.
 func TestManifestsSpreadWithoutZoneLabels(t *testing.T) {
 	constraint := regexp.MustCompile(`maxSkew: 1, topologyKey: (\S+), whenUnsatisfiable: (\w+)`)
 	antiAffinity := regexp.MustCompile(`podAntiAffinity:.*\n\s*preferredDuring\w+:\n.*topologyKey: kubernetes.io/hostname`)

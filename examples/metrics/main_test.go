@@ -29,7 +29,8 @@ func TestRunPrintsMetricsOfBothLibraries(t *testing.T) {
 	}
 }
 
-// Prometheus and OpenTelemetry both export every metric with its values and labels.
+// Prometheus and OpenTelemetry both export every metric of a node, labelled with the name of the
+// cell.
 func TestBothLibrariesExportEveryMetric(t *testing.T) {
 	opened := time.Now()
 	node, err := chubby.Open(chubby.Options{Cell: "orders"})

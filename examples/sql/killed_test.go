@@ -16,8 +16,8 @@ import (
 	"github.com/chubbygo/chubby/fence/sqlfence"
 )
 
-// If a leader is killed in the middle of a long SQL statement, PostgreSQL cancels the statement, so
-// that the next leader can write without waiting for it.
+// With sqlfence.NewPostgres, PostgreSQL cancels the long SQL statement of a killed leader, so that
+// the next leader can write without waiting for that statement.
 func TestKilledLeadersLongStatementDoesNotBlockNextLeader(t *testing.T) {
 	socket := postgres(t)
 	if socket == "" {

@@ -107,8 +107,8 @@ func forDoAndCheck(t *testing.T, test func(t *testing.T, server *fakePostgres, g
 	}
 }
 
-// Package sqlfence, which locks a database row to check a fencing token, lets only one of a lock
-// holder's goroutines wait in the database at a time.
+// A fencing token checker from sqlfence.NewPostgres lets only one of a lock holder's goroutines at
+// a time wait for the token's row in the database.
 func TestOnlyOneGoroutinePerGuardWaitsForRowLock(t *testing.T) {
 	// Each fenced transaction locks the row that stores the newest token. A Guard lets only one of
 	// its goroutines wait for that row.

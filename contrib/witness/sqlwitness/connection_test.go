@@ -59,8 +59,8 @@ func takeAll(t *testing.T, db *sql.DB) (n int, release func()) {
 	}
 }
 
-// A two-node cell that uses a SQL database as a tie-breaker can still query the database when the
-// application has exhausted the shared connection pool.
+// chubby's client for a SQL tie-breaker database reserves one connection from a shared pool of two
+// or more, so that a busy application cannot block its queries.
 func TestRegisterReservesOnePoolConnection(t *testing.T) {
 	// The witness client reserves one connection of the pool for itself.
 	//

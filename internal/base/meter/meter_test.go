@@ -36,8 +36,8 @@ func TestDurationsFillCumulativeBuckets(t *testing.T) {
 	}
 }
 
-// A node's statistics about recent events, such as the number of expired sessions in the last hour,
-// match the events that really happened in that period.
+// The counters behind a node's statistics report the total of roughly the last hour, and the
+// largest value of roughly the last minute.
 func TestSlidingWindowsReportCorrectTotalAndMaximum(t *testing.T) {
 	// The test covers the total for the last hour and the maximum for the last minute.
 	synctest.Test(t, func(t *testing.T) {
@@ -89,8 +89,8 @@ func TestSlidingWindowsReportCorrectTotalAndMaximum(t *testing.T) {
 	})
 }
 
-// A Raft leader's statistics show, minute by minute, how many writes it committed in the last hour
-// and how long those writes took.
+// The recorder of write statistics reports, minute by minute, how many writes it was given in the
+// last hour and how long those writes took.
 func TestWriteStatsReportCountAndLatencyPerMinute(t *testing.T) {
 	// A minute in which Add was never called is left out.
 	synctest.Test(t, func(t *testing.T) {

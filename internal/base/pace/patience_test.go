@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// After a slow response from any peer, a node raises its Raft timeouts for a few seconds, so that
-// slow peers are not mistaken for dead ones.
+// The timeout that a node calculates for its peers rises for a few seconds after a slow response,
+// so that slow peers are not mistaken for dead ones.
 func TestTimeoutFollowsRecentSlowResponses(t *testing.T) {
 	// The timeout is four times the slowest recent response, kept between a minimum and a maximum.
 	synctest.Test(t, func(t *testing.T) {

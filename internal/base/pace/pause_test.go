@@ -22,8 +22,8 @@ func TestPauseDoublesUpToMaxWithJitter(t *testing.T) {
 	}
 }
 
-// A node runs all periodic tasks that have the same interval at the same instant, so that an idle
-// process wakes up less often.
+// Periodic timers that use the helper Together with the same interval fire at the same instant, so
+// that an idle process wakes up less often.
 func TestTogetherAlignsPeriodicTimers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
