@@ -130,8 +130,8 @@ func TestLockerSkipsJobWithoutQuorum(t *testing.T) {
 	})
 }
 
-// Locker.Run, which keeps replicas from repeating a scheduled job, still allows a retry after the
-// job fails or loses its lock.
+// Locker.Run, which keeps replicas from repeating a scheduled job, allows a retry after the job
+// returns an error, even if the job had lost its lock.
 func TestLockerRunRecordsOnlySuccessfulRuns(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()

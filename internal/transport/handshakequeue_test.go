@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 )
 
-// When too many clients connect to a node at once, the node lets the waiting connections in on a
-// first-come, first-served basis.
+// When too many clients connect at once, a node admits them in order of arrival, except that no
+// single host may crowd out other hosts.
 func TestHandshakesRunInArrivalOrder(t *testing.T) {
 	// The queue limits concurrent handshakes. There are two exceptions to the order: cell members
 	// skip the queue, and no single host may take every slot.

@@ -141,8 +141,8 @@ func (l listener) Accept() (net.Conn, error) { return nil, net.ErrClosed }
 func (l listener) Close() error              { return nil }
 func (l listener) Addr() net.Addr            { return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(l.at)) }
 
-// When a node looks up its peers in DNS, a machine with both an IPv4 and an IPv6 address counts
-// only once.
+// If a DNS name has equally many IPv4 and IPv6 addresses, a node uses only one kind, so that it
+// does not count each machine twice.
 func TestResolveReturnsOneAddressPerMachine(t *testing.T) {
 	// Bootstrap must contact every machine exactly once.
 	many := make([]string, maxResolvedAddrs+1)

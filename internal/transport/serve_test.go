@@ -10,8 +10,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// When a large number of clients connect to a node at the same moment, the node turns none of them
-// away.
+// When somewhat more clients connect at once than a node can admit at a time, the extra clients
+// wait and are then served.
 func TestBurstOfConnectionsIsServed(t *testing.T) {
 	// There are more clients than maxPendingConns, and each is slow to finish its handshake.
 	synctest.Test(t, func(t *testing.T) {

@@ -42,8 +42,8 @@ type raftInTerm struct {
 
 func (r *raftInTerm) CurrentTerm() uint64 { return r.term }
 
-// A follower may discard uncommitted log entries after a Raft election without being reported to
-// the operator as having lost data.
+// After a Raft election, the check for lost data does not expect a follower to still have
+// uncommitted log entries from an earlier term.
 func TestRollbackCheckIgnoresUncommittedEntriesOfOldTerms(t *testing.T) {
 	// Another leader may have replaced uncommitted entries, even those that the follower
 	// acknowledged.

@@ -50,7 +50,8 @@ func TestSlowDNSDoesNotBlockDialOrRestart(t *testing.T) { quietly(t, Names, 2) }
 // A member that cannot reach the Raft leader directly keeps working through the other members.
 func TestMemberWorksWithoutDirectLinkToLeader(t *testing.T) { quietly(t, Line, 2) }
 
-// A remote client with a short lease keeps its lock when the member that it is connected to stalls.
+// A remote client with a short lease keeps its lock when the Raft follower that it is connected to
+// stalls.
 func TestClientKeepsLockWhenItsMemberStalls(t *testing.T) { quietly(t, Silence, 2) }
 
 // After all members shut down together and restart, the locks that they held are free as soon as a
@@ -61,11 +62,12 @@ func TestLocksAreFreeAfterAllMembersRestart(t *testing.T) { quietly(t, Deploy, 2
 // while delivering its heartbeats.
 func TestCellRecoversWhenLeaderLosesLargePackets(t *testing.T) { quietly(t, Narrow, 2) }
 
-// A member whose disk was restored to an older state never helps to elect a Raft leader that lacks
-// acknowledged writes.
+// A member whose disk was restored to an older state stops if the Raft leader remembers that the
+// member had acknowledged newer writes.
 func TestRolledBackDiskDoesNotVote(t *testing.T) { quietly(t, SetBack, 2) }
 
-// When a copy of a member's machine starts, the copy stops and the original member continues.
+// When a second node starts from a copy of a running member's disk, the second node stops and the
+// original member continues.
 func TestClonedMemberStopsAndOriginalContinues(t *testing.T) { quietly(t, Clone, 2) }
 
 // A dead holder's lock is released even while all nodes are short of CPU and the Raft leader keeps
