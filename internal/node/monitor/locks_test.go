@@ -12,8 +12,8 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// However many callers ask a node for the list of locks, the node spends at most 5% of one CPU on
-// building that list.
+// However many callers ask for the list of locks on a node's status web page, the node spends at
+// most 5% of one CPU building that list.
 func TestListingLocksUsesBoundedCPU(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := surveyLimiter{running: make(chan struct{}, 1)}

@@ -14,7 +14,8 @@ import (
 	"github.com/chubbygo/chubby/internal/storage/backup"
 )
 
-// A client of an older release gets a backup in a format that the client can read.
+// A client of an older release gets a backup in a format that it can read, or an error if the data
+// needs a newer format.
 func TestContractOlderClientGetsBackupItCanRead(t *testing.T) {
 	for _, old := range []struct {
 		level     uint32

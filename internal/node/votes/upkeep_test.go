@@ -88,8 +88,8 @@ func TestLeaderChoosesMembershipChangeByMemberHealth(t *testing.T) {
 	}
 }
 
-// While the Raft leader replaces dead voters, the number of further failures that the cell can
-// survive never drops.
+// In a cell of up to seven voters, replacing dead voters never lowers the number of further
+// failures that the cell can survive.
 func TestLargeCellReplacesDeadVotersSafely(t *testing.T) {
 	// The test tries cells of up to ten members. Each step is one membership change, and the steps
 	// must come to an end. The number may drop only in a cell that has too many voters.

@@ -40,8 +40,8 @@ func vote(t *testing.T, v *Voter, id, self raft.ServerID, term uint64, last Posi
 	return ok
 }
 
-// Raft's usual rule still holds when a two-node cell uses S3 to break election ties: a newly added
-// node needs every committed entry to win.
+// The witness, an external third voter for two-node cells, votes for a newly added node only if
+// that node has every committed entry.
 func TestWitnessVotesForUnknownNodeOnlyIfLogIsComplete(t *testing.T) {
 	// The witness casts the tiebreaking vote. Its record lists nodes a and b, but not c.
 	const c = raft.ServerID("c.1")
@@ -64,8 +64,8 @@ func TestWitnessVotesForUnknownNodeOnlyIfLogIsComplete(t *testing.T) {
 	}
 }
 
-// A two-node cell that uses S3 as a tie-breaker does not elect a node as Raft leader if that node's
-// disk was rolled back.
+// The witness, an external third voter for two-node cells, refuses to vote for a node whose
+// rolled-back disk lacks writes that the witness has recorded.
 func TestWitnessRefusesRolledBackDisk(t *testing.T) {
 	r, id, va, _ := found(t)
 	va.Connect(func() Local { return Local{Applied: Position{4, 20}} })
@@ -85,8 +85,8 @@ func TestWitnessRefusesRolledBackDisk(t *testing.T) {
 	}
 }
 
-// If the Raft leader is accidentally started twice and the duplicate process wins a Raft election,
-// the original process can no longer commit writes.
+// If a node is accidentally started twice and the duplicate wins the external tie-breaking vote of
+// a two-node cell, the original process loses that vote.
 func TestCloneStopsOriginalFromRunningAlone(t *testing.T) {
 	// The original node, va, commits alone with the witness's vote. The copy has the same node ID,
 	// and takes that vote in the same term or a later term.
@@ -104,8 +104,8 @@ func TestCloneStopsOriginalFromRunningAlone(t *testing.T) {
 	}
 }
 
-// A two-node cell, which keeps a tie-breaking record in S3, never overwrites the record of an
-// unrelated cell.
+// A two-node cell that keeps its tie-breaking record in an external store does not overwrite the
+// record of an unrelated cell.
 func TestOnlyNewerDisklessCellMayTakeOverWitnessStore(t *testing.T) {
 	// A cell may take over only its predecessor's record: a newer diskless cell with the same name
 	// is assumed to replace a diskless cell that was lost.

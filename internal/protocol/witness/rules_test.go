@@ -2,8 +2,8 @@ package witness
 
 import "testing"
 
-// A two-node cell that uses S3 as a tie-breaker elects at most one Raft leader per term, and only a
-// node that has every committed entry.
+// The witness, an external third voter for two-node cells, votes for at most one node per term, and
+// only for a node known to have every committed entry.
 func TestWitnessVotesOncePerTermAndOnlyForUpToDateNode(t *testing.T) {
 	for _, c := range []struct {
 		name           string
@@ -29,8 +29,8 @@ func TestWitnessVotesOncePerTermAndOnlyForUpToDateNode(t *testing.T) {
 	}
 }
 
-// In a two-node cell, an entry commits only when both nodes have stored it, unless an external
-// arbiter has allowed the Raft leader to continue without the follower.
+// The witness, an external third voter for two-node cells, acknowledges an entry only if the
+// follower has it or the Raft leader has permission to continue alone.
 func TestWitnessAcksEntryOnlyIfReplicatedOrLeaderIsAlone(t *testing.T) {
 	// The arbiter is the witness, whose acknowledgement completes the quorum.
 	const w, term = "witness/1", 5
@@ -73,8 +73,8 @@ func TestWitnessAcksEntryOnlyIfReplicatedOrLeaderIsAlone(t *testing.T) {
 	}
 }
 
-// With two nodes and S3 as the third Raft voter, a follower that lacks committed writes cannot
-// become Raft leader, even after repeatedly disconnecting.
+// A follower in a two-node cell that disconnects repeatedly does not count as caught up while it
+// lacks writes committed during an earlier disconnection.
 func TestFollowerMustCatchUpOnAllOutagesOfTheTerm(t *testing.T) {
 	// During the first outage, the Raft leader commits up to index 9 with the witness's vote.
 	var g Grant

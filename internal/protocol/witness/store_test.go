@@ -36,8 +36,8 @@ func (r *delayedSlot) Swap(ctx context.Context, version string, value []byte) er
 	return r.slot.Swap(ctx, version, value)
 }
 
-// A two-node cell that uses S3 as a tie-breaker can still survive a node failure when S3 has been
-// taking several seconds per request.
+// A node obtains the tie-breaking vote from an external store on the first try, even when that
+// store has been taking several seconds per request.
 func TestFirstWitnessWriteSucceedsAfterSlowReads(t *testing.T) {
 	// A failover waits for the first write to the store, so slow reads must already have raised the
 	// timeout of that write.
