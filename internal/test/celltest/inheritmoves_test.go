@@ -69,7 +69,8 @@ var elections = map[string]func(*chubbytest.Cell){
 	},
 }
 
-// A crashed process loses its lock on time, even if the Raft leader changes every few seconds.
+// A crashed process loses its lock on time, even if pauses, handovers or clean restarts change the
+// Raft leader every few seconds.
 func TestElectionsRenewNoLease(t *testing.T) {
 	t.Parallel()
 	for name, elect := range elections {
@@ -110,8 +111,8 @@ func TestDeadHolderLockExpiresWithUnstableQuorum(t *testing.T) {
 	}, withoutLog)
 }
 
-// An operator can force a running client's session to expire, even while the Raft leader changes
-// every few seconds.
+// An operator can force a running client's session to expire, even while pauses, handovers or clean
+// restarts change the Raft leader every few seconds.
 func TestEndSessionCompletesDespiteElections(t *testing.T) {
 	t.Parallel()
 	// The client keeps running, and asks each new Raft leader to renew its lease.
