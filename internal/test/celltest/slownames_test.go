@@ -47,8 +47,8 @@ func TestRelayDoesNotWaitForSlowDNS(t *testing.T) {
 	}, func(o *chubby.Options) { o.Network = slowNames{o.Network, &slow} })
 }
 
-// When the Raft leader crashes while DNS is slow, the other members reconnect at their last known
-// addresses and accept writes within 2 s.
+// When the Raft leader crashes during a network partition, the other members accept writes within 2
+// s after the partition ends, even if DNS is slow.
 func TestFailoverDoesNotWaitForSlowDNS(t *testing.T) {
 	t.Parallel()
 	var slow atomic.Bool

@@ -38,8 +38,8 @@ func TestSlowMemberGetsVoteUnderLoad(t *testing.T) {
 	}
 }
 
-// A spare nonvoter is promoted to replace a dead voter, even if a slow disk keeps the spare
-// slightly behind a steady stream of writes.
+// With the AutoReplace option, a spare nonvoter replaces a dead voter, even if a slow disk keeps
+// the spare slightly behind a steady stream of writes.
 func TestSlowSpareReplacesDeadVoter(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

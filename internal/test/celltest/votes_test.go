@@ -31,8 +31,8 @@ func awaitTrue(t *testing.T, most time.Duration, what string, ok func() bool) {
 	}
 }
 
-// When unreachable Raft voters reconnect, they get their votes back from the replicas that were
-// promoted to replace them.
+// In a cell without disks, Raft voters that were briefly unreachable get their votes back from the
+// replicas that were promoted to replace them.
 func TestReconnectedVotersRegainVotesFromReplacements(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -109,8 +109,8 @@ func awaitTolerance(t *testing.T, leader *chubby.Node, timeout time.Duration) {
 	awaitStatus(t, leader, timeout, "one node may fail", func(s chubby.Status) bool { return s.Tolerated == 1 })
 }
 
-// In a two-node cell with an external tie-breaker, a follower that reports ready can take over even
-// if the Raft leader crashes the next instant.
+// In a two-node cell with a working external tie-breaker, a follower that reports ready can take
+// over even if the Raft leader crashes the next instant.
 func TestReadyPairSurvivesImmediateLeaderCrash(t *testing.T) {
 	t.Parallel()
 	promises := map[string]func(t *testing.T, p testPair){
@@ -289,7 +289,7 @@ func TestPairRegainsToleranceWithSlowDiskUnderLoad(t *testing.T) {
 }
 
 // A two-node cell with an external tie-breaker is fault tolerant again within 5 s after each
-// routine restart of its follower.
+// restart of its follower, if the restarts are over a minute apart.
 func TestRareRestartsDoNotCountAsFlapping(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

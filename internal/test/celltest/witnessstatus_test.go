@@ -12,8 +12,8 @@ import (
 	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
-// In a two-node cell, each node's status tells the operator whether both nodes have the newest
-// writes, or which one does.
+// In a two-node cell with an external tie-breaker, each node's status tells the operator whether
+// both nodes have the newest writes, or which one does.
 func TestWitnessStatusNamesNodesWithNewestWrites(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

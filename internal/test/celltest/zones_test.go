@@ -48,8 +48,8 @@ func (z zoneLayout) awaitVotes(t *testing.T, cell *chubbytest.Cell, want map[str
 	}
 }
 
-// When most voters start in one availability zone, the cell spreads the votes across the zones, and
-// then keeps its data when a whole zone loses power.
+// A cell without disks spreads its Raft votes over three availability zones, so that the cell keeps
+// its data when a whole zone loses power.
 func TestCellSurvivesLossOfAnyZone(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -99,8 +99,8 @@ func TestCellSurvivesLossOfAnyZone(t *testing.T) {
 	}
 }
 
-// When a Raft voter shuts down, a non-voting replica in the same availability zone becomes a voter
-// in its place.
+// When a Raft voter shuts down in a cell without disks, a non-voting replica in the same
+// availability zone becomes a voter in its place.
 func TestClosingVoterPassesVoteWithinZone(t *testing.T) {
 	t.Parallel()
 	const zones zoneLayout = "abca"
@@ -134,8 +134,8 @@ func TestCellWithDisksDoesNotRebalanceVotesAcrossZones(t *testing.T) {
 	}, zones.setZone, func(o *chubby.Options) { o.AutoReplace = 10 * time.Second })
 }
 
-// When two replicas join a cell in different availability zones, at least one is a Raft voter by
-// the time both pass their readiness checks.
+// When two replicas in different availability zones join a cell of three, at least one is a Raft
+// voter by the time both pass their readiness checks.
 func TestReplicasJoiningTwoZonesGainVoteBeforeBothAreReady(t *testing.T) {
 	t.Parallel()
 	// The cell limits the voters per zone, so that it survives the loss of any zone. One new
@@ -179,8 +179,8 @@ func TestRollingUpdateIntoOneZoneKeepsQuorum(t *testing.T) {
 	}, expectThree, zones.setZone)
 }
 
-// If two of five voters crash while a new replica is joining, that replica reports ready only once
-// the cell can survive a third crash.
+// If two of five voters crash, a joining nonvoter reports ready only after the cell has demoted the
+// dead voters and can therefore survive another crash.
 func TestReplicaInFullZoneWaitsForDemotionOfDeadVoters(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

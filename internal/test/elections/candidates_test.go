@@ -31,8 +31,8 @@ func (s *stage) wantCandidates(want string) {
 	}
 }
 
-// Client.Candidates lists an election's leader first, followed by the standbys in the order in
-// which they would take over.
+// Client.Candidates lists an election's leader first, followed by the standbys that have a
+// Priority, in the order in which they would take over.
 func TestCandidatesAreListedInSuccessionOrder(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		s.wantCandidates("; 0 others")

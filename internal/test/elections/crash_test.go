@@ -47,8 +47,8 @@ func TestStandbyTakesOverIfLeaderRestartsDuringLockDelay(t *testing.T) {
 	})
 }
 
-// The replica with the highest priority becomes leader again each time it restarts after a crash or
-// an update, even if another standby is waiting.
+// With the Preempt option, the replica with the highest Priority takes the application leadership
+// back after an update or an occasional crash, even if another standby is waiting.
 func TestPreferredReplicaPreemptsAfterEachRestart(t *testing.T) {
 	for how, times := range map[string]int{"crash": 2, "update": 5} {
 		run(t, how, 1, withDir, func(s *stage) {

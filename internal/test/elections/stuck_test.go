@@ -87,7 +87,7 @@ func TestStuckLeaderIsReportedUntilItReturns(t *testing.T) {
 }
 
 // The status page warns when a RunLeader callback keeps running after its context is cancelled,
-// even if the callback runs in a client outside the cell.
+// even in a client outside the cell, if that client passed a Priority.
 func TestStuckRemoteLeaderIsReported(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		client := s.cell.Dial()

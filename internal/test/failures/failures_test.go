@@ -205,8 +205,8 @@ var failures = []failure{
 	},
 }
 
-// For each kind of failure in a service with three replicas, chubby status and the metrics show the
-// failure, and the expected alerts fire.
+// The status report and the metrics of a three-replica service reveal failures that need an
+// operator, such as a dead replica, a lost quorum or a full disk.
 func TestFailuresShowInStatusMetricsAndAlerts(t *testing.T) {
 	for _, f := range failures {
 		if f.onlyDisks || !testing.Short() {

@@ -78,8 +78,8 @@ func TestReplayExplainsWhyGoRuntimeIsUnsupported(t *testing.T) {
 	}
 }
 
-// The tool that detects nondeterministic tests reports an error if a test behaves differently when
-// it is run a second time.
+// The function that compares two test runs to detect nondeterminism returns an error if the runs
+// printed different checksums of a test's events.
 func TestCompareTracesIgnoresOnlyOrder(t *testing.T) {
 	// A trace is a checksum of the events in one test. Two runs that print no traces prove nothing,
 	// so that is an error too. The order in which the tests print their traces does not matter.
