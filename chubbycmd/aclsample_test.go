@@ -7,8 +7,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// The "chubby acl" command, which sets permissions on a key prefix, says so when it has checked
-// only the first 100 keys for conflicting permissions.
+// After changing a large directory's permissions, the "chubby acl" command warns that it checked
+// only the first 100 keys for permissions that override the directory's.
 func TestACLWithoutRecursionSamplesLargeTree(t *testing.T) {
 	// Without -r, a key that has its own access control lists is unaffected. To stay fast, the
 	// command looks for such keys only among the first 100.

@@ -77,7 +77,8 @@ func TestDenyingDirectoryReadProtectsOlderFiles(t *testing.T) {
 	})
 }
 
-// chubby acl edits an access control list correctly whether its lines end in LF, CRLF or CR.
+// The function that adds and removes names in an access control list accepts lines that end in LF,
+// CRLF or CR.
 func TestACLEditAcceptsAnyLineEnding(t *testing.T) {
 	for _, end := range []string{"\n", "\r\n", "\r"} {
 		got, err := applyListEdits([]byte("# ops"+end+"alice"+end+"bob"+end), []string{"carol"}, []string{"bob"})

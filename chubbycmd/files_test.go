@@ -112,8 +112,8 @@ func TestSetWithTTLAndIfHoldsFailsAfterRelease(t *testing.T) {
 	}
 }
 
-// The command escapes control characters in its output, so that a user-chosen name cannot move the
-// cursor or break a line.
+// The function that prepares user-chosen names for printing escapes control characters, so that a
+// name cannot move the cursor or break a line.
 func TestOutputEscapesControlCharacters(t *testing.T) {
 	for in, want := range map[string]string{
 		"/a b/ö": "/a b/ö", "a\x1b[2Jb\nc": `a\x1b[2Jb\nc`, "\xff": `\xff`, "\u202e": `\u202e`,

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// In a terminal, chubby lock and chubby elect forward signals to their program, except for Ctrl-C
-// and Ctrl-\, which the terminal delivers itself.
+// The command-line tool classifies SIGINT and SIGQUIT as signals that a terminal's keyboard can
+// send, but not SIGTERM, SIGHUP, SIGUSR1 or SIGUSR2.
 func TestOnlyKeyboardSignalsAreLeftToTheTerminal(t *testing.T) {
 	for s, want := range map[syscall.Signal]bool{
 		syscall.SIGINT: true, syscall.SIGQUIT: true,

@@ -2,8 +2,8 @@ package chubbycmd
 
 import "testing"
 
-// chubby refuses any command that would leave nobody with permission to edit the access control
-// lists.
+// The command-line tool refuses changes to access control lists that would permanently lock out all
+// administrators.
 func TestACLCannotLockOutAllAdministrators(t *testing.T) {
 	useCell(t)
 	runScript(t, []scriptLine{

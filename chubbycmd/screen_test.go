@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// The status output is cut to fit the terminal, so that the line with the cell's health stays
-// visible.
+// A status report that refreshes in a terminal is cut to fit the window, so that the line with the
+// cell's health stays visible.
 func TestPageIsCutToFitTerminal(t *testing.T) {
 	const report = "HEALTHY  all is well\nnext  a command that is longer than a row\n"
 	const more = "\n/a/long/path/of/a/lock  holder\n/b  holder\n/c  holder\n"

@@ -65,8 +65,8 @@ func TestServeExitsOnlyIfRestartHelps(t *testing.T) {
 	}
 }
 
-// The node logs a repeating HTTP server error, such as a lack of file descriptors, once and in its
-// own log format.
+// The logger for the HTTP server of "chubby serve" writes only one line when the same error occurs
+// 100 times in quick succession.
 func TestRepeatedHTTPServerErrorIsLoggedOnce(t *testing.T) {
 	var said bytes.Buffer
 	log := newHTTPErrorLog(slog.New(slog.NewTextHandler(&said, nil)))
@@ -161,8 +161,8 @@ func TestServeRefusesDirectoryWithForeignFiles(t *testing.T) {
 	}
 }
 
-// chubby serve --expect fails with a usage error unless it has a join address, a listen address,
-// and TLS or a secret.
+// chubby serve --expect fails with a usage error if it lacks a join or listen address, or would
+// listen on the network without TLS or a secret.
 func TestServeExpectRequiresJoinListenAndSecret(t *testing.T) {
 	for _, tt := range []struct{ args, want string }{
 		{"serve --expect 3", "Join is empty"},

@@ -10,7 +10,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// The command-line tool parses CHUBBY_ environment variables by the same rules as the Go library.
+// The command-line tool ignores whitespace around the values of CHUBBY_ environment variables, and
+// rejects malformed values with an explanation.
 func TestCommandsAndNodesParseEnvVariablesAlike(t *testing.T) {
 	home := bare(t)
 	secret := write(t, filepath.Join(home, "secret"), strings.Repeat("x", 32))

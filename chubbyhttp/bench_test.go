@@ -28,7 +28,8 @@ func BenchmarkMetrics(b *testing.B) {
 	}
 }
 
-// BenchmarkToLeader measures the cost of forwarding a request from a follower to the leader.
+// BenchmarkToLeader measures how long an HTTP request takes when sent straight to the application
+// leader, and when forwarded by another replica.
 func BenchmarkToLeader(b *testing.B) {
 	n, err := chubby.Open(chubby.Options{})
 	if err != nil {

@@ -84,8 +84,8 @@ func TestLeaderChangeNeverSilentlyTruncatesResponse(t *testing.T) {
 	}
 }
 
-// If the application leader resigns in the middle of an HTTP response, the client gets an error
-// instead of a response that looks complete.
+// If the application leader cuts off an HTTP response by resigning, the client gets an error, even
+// if the server's middleware recovers from panics.
 func TestAbortedResponseFailsBehindRecoveryMiddleware(t *testing.T) {
 	node, err := chubby.Open(chubby.Options{})
 	if err != nil {

@@ -114,8 +114,8 @@ func (c freezingConn) Read(p []byte) (int, error) {
 	}
 }
 
-// If the application's leader steps down while receiving an HTTP upload, it closes the connection
-// to the uploading client.
+// If the application's leader steps down and an HTTP upload does not finish in time, that leader
+// closes the connection to the uploading client.
 func TestInterruptedRequestBodyClosesConnection(t *testing.T) {
 	node := openNode(t)
 	for _, answersFirst := range []bool{false, true} {
@@ -141,8 +141,8 @@ func TestInterruptedRequestBodyClosesConnection(t *testing.T) {
 	}
 }
 
-// When the leader of a web application resigns, the next leader takes over within six seconds, even
-// if some HTTP requests never finish.
+// With default settings, the next leader of a web application takes over within six seconds of a
+// resignation, even if HTTP clients stall or keep streams open.
 func TestStalledClientsDelayLeaderChangeOnlyBriefly(t *testing.T) {
 	var newest, open atomic.Uint64
 	// note checks that a former leader does no work after a newer leader has started.
@@ -255,8 +255,8 @@ func (s *service) send(i int, text string) net.Conn {
 	return conn
 }
 
-// If the leader becomes unreachable while a follower is forwarding requests to it, the follower
-// aborts those requests as soon as a new leader is elected.
+// A replica that is forwarding HTTP uploads or streams to an unreachable application leader aborts
+// them as soon as a new application leader is elected.
 func TestFollowerAbortsRequestsToUnreachableLeader(t *testing.T) {
 	next := func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {

@@ -23,8 +23,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// A replica that forwards an HTTP request to the application leader does not send the request again
-// if the leader's HTTP handler panics.
+// An HTTP request that a replica forwards to the application leader runs only once, even if the
+// leader's HTTP handler panics.
 func TestPanickingRequestRunsOnce(t *testing.T) {
 	node := openNode(t)
 	for _, tls := range []bool{false, true} {
@@ -48,8 +48,8 @@ func TestPanickingRequestRunsOnce(t *testing.T) {
 	}
 }
 
-// If a client cancels its request while there is no leader, the next leader does not execute that
-// request.
+// If a client disconnects while its HTTP request is waiting for an application leader to be
+// elected, the new leader does not execute that request.
 func TestCancelledRequestNeverStarts(t *testing.T) {
 	next := func(_ http.ResponseWriter, r *http.Request) { t.Errorf("%s was begun", r.Method) }
 	inService(t, next, func(t *testing.T, s *service) {
@@ -71,8 +71,8 @@ func TestCancelledRequestNeverStarts(t *testing.T) {
 	})
 }
 
-// A replica that forwards HTTP requests to the application's leader rejects an oversized request
-// with status 413, and a malformed request with status 400.
+// A replica that forwards HTTP requests to the application leader responds with 400 to a malformed
+// request, and 413 to a body over the application's size limit.
 func TestMalformedRequestGetsClientError(t *testing.T) {
 	node := openNode(t)
 	s := site{next: echoBody}
@@ -306,8 +306,8 @@ func TestForwardedResponseIsCompressedOnce(t *testing.T) {
 	wantPrefix(t, follower.ask(t, "POST", "/", "order"), "200 order")
 }
 
-// Replicas can forward HTTP requests to the application leader even if that leader advertises an
-// address with no specific host, such as ":80".
+// If the application leader advertises an HTTP address with no specific host, such as ":80", other
+// replicas forward requests to the host of that leader's Raft node.
 func TestWildcardAddressUsesHostOfLeaderNode(t *testing.T) {
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// When a cell reaches a configured limit, such as the maximum number of keys, a node's HTTP status
-// page and metrics name that limit.
+// When a configured limit, such as the maximum number of keys, makes a cell refuse calls, a node's
+// HTTP status page and metrics name that limit.
 func TestPagesReportReachedLimit(t *testing.T) {
 	// The /readyz probe must also fail until the cell is below the limit again.
 	synctest.Test(t, func(t *testing.T) {

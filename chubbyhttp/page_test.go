@@ -93,7 +93,8 @@ func TestStatusPageRequestsShareOneProbe(t *testing.T) {
 	})
 }
 
-// The status page escapes user-chosen names, in both HTML and plain text.
+// The HTML version of the status page escapes user-chosen names, while the plain-text version shows
+// characters such as "<" unchanged.
 func TestStatusPageEscapesNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const id = `<script>"&n0`

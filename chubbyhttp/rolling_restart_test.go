@@ -92,8 +92,8 @@ func (p *replica) resign() {
 	<-p.ended
 }
 
-// A web application that uses chubby to route HTTP requests to its leader loses no request during a
-// rolling restart.
+// A web application that routes HTTP requests to its leader through chubby loses no request during
+// a rolling restart, if clients avoid the replica that is restarting.
 func TestRollingRestartLosesNoRequest(t *testing.T) {
 	// Each POST must also be executed exactly once.
 	cell := chubbytest.NewCell(t, 3)

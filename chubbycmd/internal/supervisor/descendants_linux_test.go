@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// When the "chubby lock" command runs a program, it keeps track of the subprocesses that the
-// program starts, even after they become orphans.
+// The code that tracks a program's subprocesses for the "chubby lock" command keeps following
+// orphaned subprocesses, but not daemons.
 func TestDescendantsAreTrackedAcrossProcScans(t *testing.T) {
 	const guard, own = 1, 1
 	// Each entry of a process table is {parent ID, process ID, Unix session ID}.

@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// The chubby lock command can detect which signals were sent to its whole process group.
+// A helper process of the "chubby lock" command reports the signals that are sent to the helper's
+// process group.
 func TestGroupListenerReportsSignals(t *testing.T) {
 	// A listener process in the group prints 0 when it is ready, and then the numeric code of each
 	// signal. The listener exits when its stdin is closed.
@@ -39,8 +40,8 @@ func TestGroupListenerReportsSignals(t *testing.T) {
 	}
 }
 
-// When a shell sends a signal to both the "chubby lock" command and the program that the command
-// runs, the program receives the signal only once.
+// The code that forwards signals from the "chubby lock" command to a user's program skips a signal
+// that the program's process group has just received directly.
 func TestSignalIsNotForwardedToAlreadySignalledGroup(t *testing.T) {
 	// The command normally forwards signals. A shell signals the whole process group, so a
 	// forwarded copy would be a duplicate.

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// When systemd sends SIGTERM both to the "chubby lock" command and to the program that the command
-// runs, the program gets the signal only once.
+// The code that forwards signals from the "chubby lock" command to a user's program treats two
+// nearly simultaneous SIGTERMs as one.
 func TestRelayDeliversEachSignalOnce(t *testing.T) {
 	const ms = time.Millisecond
 	type event struct {
