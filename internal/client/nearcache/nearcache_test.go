@@ -97,8 +97,8 @@ func fill(t *testing.T, k *Cache, path string) {
 	t.Fatalf("%s is never kept", path)
 }
 
-// A client's cache of keys causes no network traffic once the application has stopped reading from
-// the cache.
+// A client's cache of keys stops contacting the Raft leader soon after the application stops
+// reading from the cache.
 func TestIdleCacheStopsRenewingItsLease(t *testing.T) {
 	// While in use, the cache keeps renewing a lease with the Raft leader. Each round checks that
 	// the renewals stop, and that the next read starts them again.

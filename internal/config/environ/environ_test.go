@@ -81,7 +81,8 @@ func TestReadParsesEachVariableType(t *testing.T) {
 	}
 }
 
-// The error for an unknown or malformed environment variable names the variable and suggests a fix.
+// The error for an unknown or malformed environment variable names the variable and, where
+// possible, suggests a fix.
 func TestReadNamesBadVariableAndFix(t *testing.T) {
 	for _, c := range []struct{ env, text string }{
 		{"X_NAMES=a", "X_NAMES: there is no such setting; is it X_NAME?"},

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A setting is refused if its value contains leftover shell syntax, such as quotes, a comment, an
-// unexpanded variable or a tilde.
+// The check for leftover shell syntax in a setting detects quotes, comments, unexpanded variables
+// and a tilde that stands for the home directory.
 func TestCheckLiteralRefusesShellSyntax(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                        "",
@@ -33,8 +33,8 @@ func TestCheckLiteralRefusesShellSyntax(t *testing.T) {
 	}
 }
 
-// chubby suggests a correction for an unknown environment variable only if the name resembles a
-// real setting, as CHUBBY_ADDR resembles CHUBBY_ADDRS.
+// The check for misspelled environment variables suggests a correction only if the name closely
+// resembles a real setting, as CHUBBY_ADDR resembles CHUBBY_ADDRS.
 func TestNearMissSuggestsOnlySimilarNames(t *testing.T) {
 	names := []string{"ADDRS", "CELL", "SECRET_FILE", "KEY", "CA", "PEERS", "TIMEOUT"}
 	for typed, want := range map[string]string{

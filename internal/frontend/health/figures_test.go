@@ -8,8 +8,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// When several members are low on disk space, the health report tells the operator to start with
-// the member that already refuses writes.
+// When several members are low on disk space, the health report advises fixing first the member
+// that already refuses writes.
 func TestHealthAdviceStartsWithMemberWhoseDiskIsFull(t *testing.T) {
 	f := healthy(3)
 	f.status(0).DiskFree, f.status(0).SlowestWrite = 200<<20, 2*time.Second

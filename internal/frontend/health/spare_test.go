@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// The chubby status command reports that a three-node cell tolerates one failure if the Raft leader
-// reaches every node, even when the command reaches only two.
+// The health report says that a three-node cell tolerates one failure if the Raft leader reaches
+// every node, even when only two nodes report their status.
 func TestReportUsesRaftLeadersCountOfTolerableFailures(t *testing.T) {
 	// The report must repeat the Raft leader's own count of tolerable failures, also if that is 0.
 	for tolerated, want := range []string{"none may fail", "one may fail"} {
@@ -23,8 +23,8 @@ func TestReportUsesRaftLeadersCountOfTolerableFailures(t *testing.T) {
 	}
 }
 
-// Just after the Raft leader of a three-node cell crashes, the chubby status command must not claim
-// that the cell can survive another failure.
+// Just after the Raft leader of a three-node cell crashes, the health report must not claim that
+// the cell can survive another failure.
 func TestReportCountsJustCrashedRaftLeaderAsFailed(t *testing.T) {
 	f := healthy(3)
 	// The followers have not noticed the crash yet.

@@ -257,8 +257,8 @@ func (n *node) ops() (ops []wire.MemberOp) {
 	return ops
 }
 
-// A node does not bootstrap while DNS lookups fail, because the DNS name may also lead to members
-// of an existing cell.
+// A node that finds its peers through a DNS name does not bootstrap while lookups fail, because
+// that name may lead to an existing cell.
 func TestNoBootstrapWhileDNSFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &testNetwork{unnamed: errors.New("server misbehaving")}
@@ -387,8 +387,8 @@ func inCell(t *testing.T, w *testNetwork, suffrage raft.ServerSuffrage, wish boo
 	return n, lead
 }
 
-// A voter in a stable cell sends the Raft leader no membership requests, whereas a nonvoter asks to
-// be promoted.
+// A voter in a stable cell sends the Raft leader no membership requests, whereas a nonvoter that is
+// meant to vote asks to be promoted.
 func TestMemberAsksLeaderOnlyWhenNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, lead := inCell(t, new(testNetwork), raft.Voter, true)

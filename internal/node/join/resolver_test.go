@@ -91,7 +91,8 @@ func TestPeerSearchLimitsDNSLookupsPerSecond(t *testing.T) {
 	})
 }
 
-// Nodes that are given a fixed list of members (Peers) form a cell without any DNS lookup.
+// Nodes that are given a fixed list of members (Peers) form a cell without searching DNS for other
+// nodes.
 func TestNodesWithoutExpectDoNoDNSLookups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)

@@ -25,7 +25,7 @@ func TestEighthNodeWaitsForOtherSevenToBootstrap(t *testing.T) {
 	}
 }
 
-// A node that is waiting for other nodes to bootstrap the cell tries to join as soon as they have
+// A node that is waiting for other nodes to bootstrap the cell stops waiting as soon as they have
 // elected a Raft leader.
 func TestWaitForBootstrapEndsWhenPeerHasLeaderOrIsGone(t *testing.T) {
 	// The wait also ends early if a bootstrapping node stops or restarts.

@@ -55,8 +55,8 @@ func keeps(t *testing.T, term *Term, member raft.ServerID) *wire.CacheAnswer {
 	return a
 }
 
-// Before the Raft leader hands over to another node, it waits for the followers' caches to empty or
-// expire, so that no read returns stale data.
+// When the Raft leader tells the followers to empty their caches of keys, it waits until each
+// follower confirms or that follower's cache expires.
 func TestHandoverWaitsForMemberCachesToEmpty(t *testing.T) {
 	// Cached values could become stale as soon as the new leader accepts a write. Each member either
 	// confirms that it has emptied its cache, or the leader waits until that cache expires.
@@ -151,8 +151,8 @@ func TestMemberCachingNeedsReadLease(t *testing.T) {
 	})
 }
 
-// A follower must catch up with all completed writes before caching a key, so that the cached value
-// is not stale.
+// The Raft leader tells a follower to apply all completed writes before caching a key, so that the
+// cached value is not stale.
 func TestMemberMustApplyLastWriteBeforeCachingKey(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		for range 10 {

@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// The Raft leader accepts requests to change the membership only from members, except that a new
-// node may ask to join.
+// A node outside the cell may ask the Raft leader for permission to join, but may not add or remove
+// other nodes.
 func TestOnlyMembersMayChangeMembership(t *testing.T) {
 	inThree(t, func(t *testing.T, nodes []*Node, lead *Node) {
 		remove := wire.KindMember.AppendMemberCall(nil, &wire.MemberCall{Op: wire.MemberRemove, Server: string(nodes[0].server)})
