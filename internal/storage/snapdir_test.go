@@ -231,7 +231,7 @@ func trySnapshot(s *Store, index uint64) error {
 	return k.Close()
 }
 
-// A power cut never loses a node's last two completed snapshots, even after a failed fsync.
+// A power cut never loses a node's newest completed snapshot, even after a failed fsync.
 func TestCompletedSnapshotsSurvivePowerCuts(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {

@@ -32,8 +32,8 @@ func TestCrashedCacheDoesNotBlockWriteAcrossElections(t *testing.T) {
 	}, withoutLog)
 }
 
-// A disconnected client stops serving a key's old value from its cache before a write to that key
-// completes, even after the Raft leader changes.
+// A disconnected client's cache does not return a value that has been overwritten, even if a new
+// Raft leader handled the write.
 func TestLeaderChangeLeavesNoStaleCache(t *testing.T) {
 	t.Parallel()
 	// A client may use its cache only until its cache lease expires. The new Raft leader must delay

@@ -69,8 +69,8 @@ func TestErrorsWrapContextCause(t *testing.T) {
 	})
 }
 
-// A canceled call's error matches only context.Canceled, and a timed-out call's error matches only
-// context.DeadlineExceeded, whatever cause the context carries.
+// A canceled call's error does not match context.DeadlineExceeded, and a timed-out call's error
+// does not match context.Canceled, whatever cause the context carries.
 func TestErrorsMatchOneContextError(t *testing.T) {
 	for want, other := range map[error]error{
 		context.Canceled: context.DeadlineExceeded, context.DeadlineExceeded: context.Canceled,
@@ -164,8 +164,8 @@ func TestWithLockReportsLostLock(t *testing.T) {
 	})
 }
 
-// WithLock returns nil once its callback has succeeded, even if the lock cannot be released right
-// away.
+// WithLock returns nil if its callback succeeded while the lock was still held, even if the lock
+// cannot be released right away.
 func TestWithLockReportsFinishedWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1)

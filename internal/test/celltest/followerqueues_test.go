@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
-// Unlock on a follower completes immediately, even while earlier writes from that follower are
-// blocked at the Raft leader.
+// Unlock on a Raft follower completes immediately, without waiting for slow writes that the same
+// follower started earlier.
 func TestBlockedWritesOnFollowerDoNotDelayUnlock(t *testing.T) {
 	t.Parallel()
 	const soon = 100 * time.Millisecond
