@@ -7,8 +7,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// After changing a large directory's permissions, the "chubby acl" command warns that it checked
-// only the first 100 keys for permissions that override the directory's.
+// After changing the permissions of a large directory, the "chubby acl" command warns that some
+// keys inside may still have their own permissions.
 func TestACLWithoutRecursionSamplesLargeTree(t *testing.T) {
 	// Without -r, a key that has its own access control lists is unaffected. To stay fast, the
 	// command looks for such keys only among the first 100.

@@ -77,8 +77,8 @@ func TestDenyingDirectoryReadProtectsOlderFiles(t *testing.T) {
 	})
 }
 
-// The function that adds and removes names in an access control list accepts lines that end in LF,
-// CRLF or CR.
+// A stored access control list, which has one name per line, can be edited whether its lines end in
+// LF, CRLF or CR.
 func TestACLEditAcceptsAnyLineEnding(t *testing.T) {
 	for _, end := range []string{"\n", "\r\n", "\r"} {
 		got, err := applyListEdits([]byte("# ops"+end+"alice"+end+"bob"+end), []string{"carol"}, []string{"bob"})

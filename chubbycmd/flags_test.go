@@ -51,8 +51,8 @@ func TestEmptyConditionChangesNothing(t *testing.T) {
 	}
 }
 
-// If the user forgets "--" before the program, chubby suggests a corrected command line that
-// separates chubby's flags from the program's flags.
+// If a user forgets the "--" in a command such as "chubby lock /a -- ls", the error message shows
+// the corrected command line.
 func TestMissingDoubleDashErrorSuggestsCorrectCommand(t *testing.T) {
 	bare(t)
 	for line, want := range map[string]string{

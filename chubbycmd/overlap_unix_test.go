@@ -23,11 +23,12 @@ import (
 
 var rounds = flag.Int("rounds", 1, "how often TestLockedProgramsNeverOverlap does each of five things to a holder")
 
-// Two programs that run under chubby lock with the same lock never run at the same time, even if
-// the holder is killed, frozen or cut off from the cell.
-//
-//	go test -run TestLockedProgramsNeverOverlap ./chubbycmd -rounds 40 -timeout 30m
+// The "chubby lock" command never lets two programs run at once under the same lock, even if the
+// lock holder is killed, frozen or disconnected.
 func TestLockedProgramsNeverOverlap(t *testing.T) {
+	// To repeat each fault many times, run:
+	//
+	//	go test -run TestLockedProgramsNeverOverlap ./chubbycmd -rounds 40 -timeout 30m
 	slow.SkipUnlessEnabled(t)
 	if testing.Short() {
 		t.Skip("starts many processes")

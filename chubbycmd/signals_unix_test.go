@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// A program started by chubby lock, elect or watch receives SIGTERM only once when chubby gets two
-// at the same moment, or chubby and the program each get one.
+// A program started by the chubby command-line tool receives only one SIGTERM, even when a
+// supervisor such as systemd sends several at once.
 func TestProgramGetsStopSignalOnce(t *testing.T) {
 	addr := cell(t)
 	if code, _, errs := typed(t, "", "set", "/watch", "x", "--addrs", addr, "--timeout", "1m"); code != exitDone {

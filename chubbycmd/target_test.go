@@ -108,8 +108,8 @@ func TestFlagOverridesEnvironmentOverridesFile(t *testing.T) {
 	wantSetting(t, shown, "config", old, "--config")
 }
 
-// A command rejects invalid usage before it does anything, with a one-line error that says how to
-// fix the command line.
+// The chubby command-line tool rejects invalid arguments with a one-line error that helps the user
+// fix them.
 func TestInvalidUsageGivesOneLineError(t *testing.T) {
 	home := bare(t)
 	short := write(t, filepath.Join(home, "short"), "secret")

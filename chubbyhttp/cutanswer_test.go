@@ -84,9 +84,11 @@ func TestLeaderChangeNeverSilentlyTruncatesResponse(t *testing.T) {
 	}
 }
 
-// If the application leader cuts off an HTTP response by resigning, the client gets an error, even
-// if the server's middleware recovers from panics.
+// When the application leader resigns in the middle of an HTTP response, the client gets an error,
+// so that it cannot mistake the partial response for a complete one.
 func TestAbortedResponseFailsBehindRecoveryMiddleware(t *testing.T) {
+	// net/http lets a handler abort a response by panicking. The client must get the error even if
+	// the server's middleware recovers from panics.
 	node, err := chubby.Open(chubby.Options{})
 	if err != nil {
 		t.Fatal(err)

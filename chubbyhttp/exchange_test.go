@@ -114,8 +114,8 @@ func (c freezingConn) Read(p []byte) (int, error) {
 	}
 }
 
-// If the application's leader steps down and an HTTP upload does not finish in time, that leader
-// closes the connection to the uploading client.
+// When the application leader steps down, it disconnects an HTTP client whose upload is still
+// unfinished after a configurable waiting period.
 func TestInterruptedRequestBodyClosesConnection(t *testing.T) {
 	node := openNode(t)
 	for _, answersFirst := range []bool{false, true} {

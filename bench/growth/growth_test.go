@@ -22,8 +22,8 @@ func TestQuickRunMeasuresEveryDimension(t *testing.T) {
 	t.Log("\n" + out.String())
 }
 
-// The benchmark's report prints a cost in bold if the cost grows faster than the logarithm of the
-// number of keys.
+// A benchmark report that compares a small cell with a large cell highlights measurements, such as
+// latency, that grow faster than logarithmically with the number of keys.
 func TestReportMarksCostsThatGrowFasterThanLogarithm(t *testing.T) {
 	var out strings.Builder
 	few, many := cost{20 * time.Microsecond, 15 * time.Microsecond, 7000}, cost{90 * time.Microsecond, 15500 * time.Microsecond, 10_000}

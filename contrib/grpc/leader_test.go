@@ -224,9 +224,11 @@ func TestRollingRestartLosesNoCall(t *testing.T) {
 	}
 }
 
-// A gRPC server that has resigned as application leader refuses calls, and so does a leader whose
-// caller already knows of a newer leader.
+// A gRPC service that should run only on the application leader refuses calls once its replica is
+// known to have lost the leadership.
 func TestNonLeaderRefusesCalls(t *testing.T) {
+	// The server finds out either by resigning, or from a caller that already knows of a newer
+	// leader.
 	cell := chubbytest.NewCell(t, 1)
 	next := &resource{made: make(map[string]int)}
 	r := start(t, cell, 0, next, 10*time.Millisecond)

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// The code that tracks a program's subprocesses for the "chubby lock" command keeps following
-// orphaned subprocesses, but not daemons.
+// When the "chubby lock" command lists which subprocesses of a user's program to stop, it includes
+// those whose parent was killed, but not deliberately detached daemons.
 func TestDescendantsAreTrackedAcrossProcScans(t *testing.T) {
 	const guard, own = 1, 1
 	// Each entry of a process table is {parent ID, process ID, Unix session ID}.

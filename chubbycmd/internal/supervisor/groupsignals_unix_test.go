@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// A helper process of the "chubby lock" command reports the signals that are sent to the helper's
-// process group.
+// The chubby command-line tool can detect signals sent to a whole process group, which it needs in
+// order to avoid signalling a child program a second time.
 func TestGroupListenerReportsSignals(t *testing.T) {
 	// A listener process in the group prints 0 when it is ready, and then the numeric code of each
 	// signal. The listener exits when its stdin is closed.
@@ -40,8 +40,8 @@ func TestGroupListenerReportsSignals(t *testing.T) {
 	}
 }
 
-// The code that forwards signals from the "chubby lock" command to a user's program skips a signal
-// that the program's process group has just received directly.
+// When a shell signals both the "chubby lock" command and its child program, the forwarding logic
+// does not send the child a duplicate of that signal.
 func TestSignalIsNotForwardedToAlreadySignalledGroup(t *testing.T) {
 	// The command normally forwards signals. A shell signals the whole process group, so a
 	// forwarded copy would be a duplicate.
