@@ -56,9 +56,11 @@ func (c replaceableCell) set(path, value string) {
 	}
 }
 
-// After the cell is replaced by a new one, Observe delivers a file's new contents, even if the file
-// has the same revision number as before.
+// A client that watches a key receives the key's new value after the cell loses its data and a new
+// cell takes over.
 func TestObserveYieldsFileOfNewCell(t *testing.T) {
+	// Revisions start over in the new cell, so the new value may have the same revision as the old
+	// one.
 	withReplaceableCell(t, func(t *testing.T, cell replaceableCell) {
 		cell.set("/config", "old")
 		next, stop := iter.Pull2(cell.Dial().Observe(cell.ctx, "/config"))

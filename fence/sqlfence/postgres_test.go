@@ -107,8 +107,8 @@ func forDoAndCheck(t *testing.T, test func(t *testing.T, server *fakePostgres, g
 	}
 }
 
-// A fencing token checker from sqlfence.NewPostgres lets only one of a lock holder's goroutines at
-// a time wait for the token's row in the database.
+// Package sqlfence sends a lock holder's waiting transactions to the database one at a time, so
+// that the next holder never queues behind a long backlog.
 func TestOnlyOneGoroutinePerGuardWaitsForRowLock(t *testing.T) {
 	// Each fenced transaction locks the row that stores the newest token. A Guard lets only one of
 	// its goroutines wait for that row.

@@ -54,8 +54,8 @@ func TestClientDiscoversReplacedMembers(t *testing.T) {
 	}
 }
 
-// A client whose addresses lead to two cells refuses to connect, and trusts the member list of
-// neither cell.
+// A client that is mistakenly configured with the addresses of two different cells returns an error
+// instead of picking one cell.
 func TestDiscoveryDoesNotChooseBetweenTwoCells(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New()

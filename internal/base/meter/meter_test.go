@@ -36,8 +36,8 @@ func TestDurationsFillCumulativeBuckets(t *testing.T) {
 	}
 }
 
-// The counters behind a node's statistics report the total of roughly the last hour, and the
-// largest value of roughly the last minute.
+// Statistics about a recent period, such as the number of events in the last hour, include every
+// event in that period and forget older events.
 func TestSlidingWindowsReportCorrectTotalAndMaximum(t *testing.T) {
 	// The test covers the total for the last hour and the maximum for the last minute.
 	synctest.Test(t, func(t *testing.T) {
@@ -89,8 +89,7 @@ func TestSlidingWindowsReportCorrectTotalAndMaximum(t *testing.T) {
 	})
 }
 
-// The recorder of write statistics reports, minute by minute, how many writes it was given in the
-// last hour and how long those writes took.
+// The statistics about writes keep a separate count and latency for each minute of the last hour.
 func TestWriteStatsReportCountAndLatencyPerMinute(t *testing.T) {
 	// A minute in which Add was never called is left out.
 	synctest.Test(t, func(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// The timeout that a node calculates for its peers rises for a few seconds after a slow response,
-// so that slow peers are not mistaken for dead ones.
+// A slow response temporarily lengthens the timeout for later responses, so that a busy node is not
+// mistaken for a dead one.
 func TestTimeoutFollowsRecentSlowResponses(t *testing.T) {
 	// The timeout is four times the slowest recent response, kept between a minimum and a maximum.
 	synctest.Test(t, func(t *testing.T) {

@@ -22,8 +22,8 @@ func TestPauseDoublesUpToMaxWithJitter(t *testing.T) {
 	}
 }
 
-// Periodic timers that use the helper Together with the same interval fire at the same instant, so
-// that an idle process wakes up less often.
+// The timer helpers schedule periodic tasks that have equal intervals for the same instant, so that
+// an idle process wakes up less often.
 func TestTogetherAlignsPeriodicTimers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()

@@ -9,8 +9,8 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// The health report says that a three-node cell tolerates one failure if the Raft leader reaches
-// every node, even when only two nodes report their status.
+// The health report takes the number of failures that a cell can tolerate from the Raft leader,
+// instead of counting the nodes that the health check could reach.
 func TestReportUsesRaftLeadersCountOfTolerableFailures(t *testing.T) {
 	// The report must repeat the Raft leader's own count of tolerable failures, also if that is 0.
 	for tolerated, want := range []string{"none may fail", "one may fail"} {

@@ -387,9 +387,11 @@ func inCell(t *testing.T, w *testNetwork, suffrage raft.ServerSuffrage, wish boo
 	return n, lead
 }
 
-// A voter in a stable cell sends the Raft leader no membership requests, whereas a nonvoter that is
-// meant to vote asks to be promoted.
+// A node that is already a voter does not keep sending the Raft leader needless requests to join
+// the cell.
 func TestMemberAsksLeaderOnlyWhenNeeded(t *testing.T) {
+	// The test also checks that requests are sent when they are needed: after a call from an
+	// unknown node, and by a nonvoter that wants to become a voter.
 	synctest.Test(t, func(t *testing.T) {
 		n, lead := inCell(t, new(testNetwork), raft.Voter, true)
 		time.Sleep(time.Minute)

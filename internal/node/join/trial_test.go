@@ -8,9 +8,11 @@ import (
 	"github.com/chubbygo/chubby/internal/node/leadership"
 )
 
-// A new node without a disk normally waits before becoming a voter, in case it is crash-looping,
-// but skips that wait if it was already running when the cell was bootstrapped.
+// A process without a disk that starts after the cell was bootstrapped must wait before becoming a
+// voter, so that crash-looping newcomers cannot endanger the quorum.
 func TestOnlyProcessOlderThanCellSkipsWaitToBecomeVoter(t *testing.T) {
+	// A process that is older than the cell skips the wait, because there are no older replicas to
+	// protect.
 	// cellAge is in milliseconds.
 	for cellAge, wantTrial := range map[uint64]bool{0: false, 500: false, 600: true, 2000: true} {
 		synctest.Test(t, func(t *testing.T) {

@@ -151,8 +151,8 @@ func TestMemberCachingNeedsReadLease(t *testing.T) {
 	})
 }
 
-// The Raft leader tells a follower to apply all completed writes before caching a key, so that the
-// cached value is not stale.
+// When a follower asks for permission to cache a key, the Raft leader replies with the log index
+// that the follower must reach to avoid caching a stale value.
 func TestMemberMustApplyLastWriteBeforeCachingKey(t *testing.T) {
 	inLeasing(t, 3, func(t *testing.T, _ *bench, lead *testNode, term *Term) {
 		for range 10 {

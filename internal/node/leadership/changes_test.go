@@ -128,8 +128,8 @@ func TestMembershipChangesRunOneAtATime(t *testing.T) {
 	})
 }
 
-// A read that is blocked because one of two voters is dead can complete once a third voter is
-// added.
+// When the Raft leader waits for a quorum to confirm that it still leads, a voter that is added
+// during the wait counts towards that quorum.
 func TestQuorumCheckCountsNewlyPromotedVoter(t *testing.T) {
 	// Before it serves a read, the Raft leader waits for a quorum to confirm that it still leads.
 	// One of two voters is dead when the leader starts waiting. Raft can still commit a third

@@ -10,9 +10,11 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// The Raft leader expires a dead client's session on time, even while that client's last write is
-// stuck because the Raft log has reached its size limit.
+// A dead client's session still expires while the Raft leader is holding back ordinary writes to
+// keep the Raft log from growing too large.
 func TestSessionExpiresWhileLogIsFull(t *testing.T) {
+	// The log entry that expires a session is exempt from the log's size limit. The expiry must not
+	// wait for the dead client's own write, which is held back.
 	inOne(t, func(t *testing.T, n *Node, _ *hook.JumpClock) {
 		for _, when := range []string{"before the write may go on", "after it"} {
 			cache := func(k wire.Kind, session uint64) {

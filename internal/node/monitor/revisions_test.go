@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// A node that stores only a sample of past timestamps can still estimate roughly how long a lock
-// has been held.
+// A node can estimate roughly how long ago a write happened, without storing a timestamp for every
+// write.
 func TestRevisionAgesAreApproximatelyRight(t *testing.T) {
-	// The node estimates the age of the write that granted the lock from a limited number of
-	// timestamps. An estimate may be too low by 25% or one minute, whichever is more. An estimate
+	// The node estimates the age of a lock from the age of the write that granted the lock.
+	// An estimate may be too low by 25% or one minute, whichever is more. An estimate
 	// that is marked "at least" only has to be a lower bound.
 	r := rand.New(rand.NewPCG(1, 2))
 	var c revisionTimes
