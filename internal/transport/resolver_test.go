@@ -178,9 +178,11 @@ func TestResolveReturnsOneAddressPerMachine(t *testing.T) {
 	}
 }
 
-// While a DNS server hangs, Resolve returns at each caller's deadline without repeating the query,
-// and a later call uses the late response.
+// A slow DNS server does not keep a caller that looks up other nodes' addresses waiting past its
+// deadline.
 func TestSlowDNSDoesNotBlockResolve(t *testing.T) {
+	// All calls share one pending DNS query. The first five time out, and the sixth gets the
+	// response.
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
 		n := testNames(t, func(ctx context.Context, _ string) ([]string, error) {

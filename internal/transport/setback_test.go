@@ -42,8 +42,8 @@ type raftInTerm struct {
 
 func (r *raftInTerm) CurrentTerm() uint64 { return r.term }
 
-// After a Raft election, the check for lost data does not expect a follower to still have
-// uncommitted log entries from an earlier term.
+// A Raft leader does not suspect a follower of losing data just because uncommitted log entries
+// from an earlier term are gone.
 func TestRollbackCheckIgnoresUncommittedEntriesOfOldTerms(t *testing.T) {
 	// Another leader may have replaced uncommitted entries, even those that the follower
 	// acknowledged.

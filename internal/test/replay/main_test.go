@@ -62,9 +62,11 @@ func TestFailingSeedReproducesFailure(t *testing.T) {
 	}
 }
 
-// When the replay tool cannot patch the installed Go runtime to make tests deterministic, it
-// returns an error that says why.
+// The project's tool for reproducing flaky tests says why it cannot work with an unsupported Go
+// installation.
 func TestReplayExplainsWhyGoRuntimeIsUnsupported(t *testing.T) {
+	// The tool patches a copy of the Go runtime to make tests deterministic, so it needs runtime
+	// sources that it knows.
 	known, empty := knownVersions[0]+".3", t.TempDir()
 	for want, tools := range map[string]toolchain{
 		"this is go1.99.0, and replay knows only": {empty, "go1.99.0", "cache"},
@@ -78,8 +80,8 @@ func TestReplayExplainsWhyGoRuntimeIsUnsupported(t *testing.T) {
 	}
 }
 
-// The function that compares two test runs to detect nondeterminism returns an error if the runs
-// printed different checksums of a test's events.
+// The helper that checks whether tests are deterministic returns an error when the output of two
+// runs shows that different events happened.
 func TestCompareTracesIgnoresOnlyOrder(t *testing.T) {
 	// A trace is a checksum of the events in one test. Two runs that print no traces prove nothing,
 	// so that is an error too. The order in which the tests print their traces does not matter.

@@ -140,8 +140,8 @@ func TestCases(t *testing.T) {
 	}
 }
 
-// This fixture has a deliberate race and is meant to fail with some random seeds, so that the
-// replay tool, which makes test runs reproducible, has a failure to reproduce.
+// This test is flaky on purpose: it serves as sample input for the project's tool that reproduces
+// flaky failures.
 func TestLostUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
