@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A request to move the application's leadership to another replica finishes when that replica
-// takes over, even if the cluster was re-created in the meantime.
+// An operator's request to change the application's leader reports success once another replica
+// leads, even if the replicas have formed a new cell in the meantime.
 func TestSwitchoverSeesLeaderOfNewCell(t *testing.T) {
 	// Lock generations start over in a new cell, so the new leader can have the same generation as
 	// the old leader.

@@ -61,11 +61,11 @@ func TestVotesWaitForPromisedLease(t *testing.T) {
 	})
 }
 
-// A follower gives a Raft leader permission to serve reads on its own only when that cannot lead to
-// stale reads.
+// A follower refuses to promise the Raft leader a pause in elections if it might break that
+// promise, for example because it is already voting.
 func TestVoterRefusesUnsafeReadLeases(t *testing.T) {
-	// A read lease is a promise not to elect another Raft leader for a while, which lets the
-	// current leader serve reads without contacting a quorum.
+	// The promise is called a read lease. While no other Raft leader can be elected, the current
+	// leader can serve reads without contacting a quorum.
 	synctest.Test(t, func(t *testing.T) {
 		tr := New(clock.Time())
 		decided, err := tr.Vote(t.Context())
@@ -82,11 +82,10 @@ func TestVoterRefusesUnsafeReadLeases(t *testing.T) {
 	})
 }
 
-// A Raft leader that has asked its followers to postpone elections can cancel that request, so that
-// a successor is elected without delay.
+// A follower that withholds its vote to protect the Raft leader's lease-based reads may vote again
+// as soon as the leader releases the lease.
 func TestFollowerMayVoteOnceLeaderGivesUpLatestReadLease(t *testing.T) {
-	// The request is for a read lease: while followers promise not to vote, the leader can serve
-	// reads without contacting a quorum.
+	// While followers promise not to vote, the leader can serve reads without contacting a quorum.
 	for _, c := range []struct {
 		name        string
 		term, round uint64

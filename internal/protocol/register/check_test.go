@@ -124,11 +124,9 @@ func TestStoreCheckKeepsValueWrittenByAnotherNode(t *testing.T) {
 	})
 }
 
-// Given a version string such as an S3 ETag, the wrongVersion function returns a different string
-// in the same format.
+// The check that an external store enforces compare-and-swap uses a wrong but well-formed version,
+// so that the store cannot reject the write merely for its format.
 func TestWrongVersionDiffersButLooksValid(t *testing.T) {
-	// A node uses the result to check that a store rejects conditional writes with a wrong version.
-	// A malformed version might be rejected for its format alone.
 	for v, want := range map[string]string{"7": "1", "11": "12", `"d41d8f"`: `"d41d81"`, "-": "-1"} {
 		if got := wrongVersion(v); got != want {
 			t.Errorf("wrongVersion(%q) = %q, want %q", v, got, want)

@@ -33,7 +33,8 @@ func FuzzCleanPath(f *testing.F) {
 	})
 }
 
-// CleanPath maps the common spellings of a path to one form, and refuses empty components.
+// The key paths "a/b" and "/a/b/" both mean "/a/b", but a doubled slash, as in "/a//b", is an
+// error.
 func TestCleanPathNormalizesSpellings(t *testing.T) {
 	l := Limits{}.WithDefaults()
 	for typed, want := range map[string]string{

@@ -85,11 +85,12 @@ func TestWitnessRefusesRolledBackDisk(t *testing.T) {
 	}
 }
 
-// If a node is accidentally started twice and the duplicate wins the external tie-breaking vote of
-// a two-node cell, the original process loses that vote.
+// In a two-node cell with an external third voter, a Raft leader loses that voter's support when an
+// accidental duplicate of the leader's process takes over.
 func TestCloneStopsOriginalFromRunningAlone(t *testing.T) {
-	// The original node, va, commits alone with the witness's vote. The copy has the same node ID,
-	// and takes that vote in the same term or a later term.
+	// The third voter is the witness, a record in external storage. The original node, va, commits
+	// alone with that vote. The copy has the same node ID, and takes that vote in the same term or
+	// a later term.
 	for _, term := range []uint64{2, 3} {
 		r, id, va, _ := found(t)
 		claim(t, va, id, a, 2, true, true)

@@ -29,10 +29,12 @@ func TestWitnessVotesOncePerTermAndOnlyForUpToDateNode(t *testing.T) {
 	}
 }
 
-// The witness, an external third voter for two-node cells, acknowledges an entry only if the
-// follower has it or the Raft leader has permission to continue alone.
+// An external third voter for a two-node cell acknowledges a write that the follower lacks only
+// after ruling out that follower as the next Raft leader.
 func TestWitnessAcksEntryOnlyIfReplicatedOrLeaderIsAlone(t *testing.T) {
-	// The arbiter is the witness, whose acknowledgement completes the quorum.
+	// The third voter is the witness, and its acknowledgement completes the quorum. The witness
+	// keeps no log, so it must never elect a follower that lacks an entry it has acknowledged. The
+	// Raft leader is "alone" once the witness has recorded that only the leader may be elected.
 	const w, term = "witness/1", 5
 	alone := Grant{Witness: w, Term: term, Alone: true, Acked: 8}
 	held, over := alone, alone
@@ -73,10 +75,12 @@ func TestWitnessAcksEntryOnlyIfReplicatedOrLeaderIsAlone(t *testing.T) {
 	}
 }
 
-// A follower in a two-node cell that disconnects repeatedly does not count as caught up while it
-// lacks writes committed during an earlier disconnection.
+// When a follower disconnects a second time, the Raft leader still remembers which committed writes
+// the follower missed the first time.
 func TestFollowerMustCatchUpOnAllOutagesOfTheTerm(t *testing.T) {
-	// During the first outage, the Raft leader commits up to index 9 with the witness's vote.
+	// In a two-node cell, the witness (a record in external storage) casts the third vote, and must
+	// not elect a follower that lacks committed writes. During the first outage, the Raft leader
+	// commits up to index 9 with the witness's vote.
 	var g Grant
 	g.Begin("witness/1", 5)
 	g.Acknowledges("witness/1", 5, 9, 0)
