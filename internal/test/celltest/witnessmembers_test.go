@@ -46,8 +46,8 @@ func TestPairGrowingToThreeSurvivesAnyCrash(t *testing.T) {
 	}
 }
 
-// An operator can swap the follower of a two-node cell for a new node, and the cell's external
-// tie-breaker immediately lets the new node take over if the Raft leader crashes.
+// A cell of two nodes and an external third vote still accepts writes if the Raft leader crashes
+// right after an operator has replaced the follower.
 func TestPairSurvivesLeaderCrashDuringNodeSwap(t *testing.T) {
 	t.Parallel()
 	for _, pause := range []time.Duration{0, time.Second} {
@@ -64,8 +64,8 @@ func TestPairSurvivesLeaderCrashDuringNodeSwap(t *testing.T) {
 	}
 }
 
-// A two-node cell that is set up to tolerate one crash can tolerate another after automatically
-// replacing the dead node with a standby node.
+// A cell of two nodes and an external third vote survives a second crash once a spare node has
+// automatically replaced the first crashed node.
 func TestPairKeepsWitnessWhenSpareReplacesNode(t *testing.T) {
 	// The witness must keep its vote through the replacement, or the spare could not continue alone.
 	t.Parallel()
@@ -122,8 +122,8 @@ func TestWitnessLosesVoteBeforeThirdNodeIsReady(t *testing.T) {
 	})
 }
 
-// After repeated network partitions between a cell's two nodes, a newly added third node reports
-// ready only once the cell can survive a crash.
+// A third node that joins a two-node cell reports ready only once the cell can survive a crash of
+// the Raft leader.
 func TestThirdNodeIsUnreadyWhileLeaderRunsAlone(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {

@@ -162,8 +162,8 @@ func TestReadyPairSurvivesImmediateLeaderCrash(t *testing.T) {
 	}
 }
 
-// When the nodes of a two-node cell cannot reach each other, neither reports ready until the cell
-// has decided which node will serve alone.
+// When a network partition splits a two-node cell, neither node reports ready until an external
+// tie-breaker has chosen which node keeps serving.
 func TestPairIsNotReadyWhileWaitingForSlowPeer(t *testing.T) {
 	t.Parallel()
 	const heartbeat = 200 * time.Millisecond
@@ -288,8 +288,8 @@ func TestPairRegainsToleranceWithSlowDiskUnderLoad(t *testing.T) {
 	}
 }
 
-// A two-node cell with an external tie-breaker is fault tolerant again within 5 s after each
-// restart of its follower, if the restarts are over a minute apart.
+// A follower that restarts every 70 s is not mistaken for a flapping node, which would delay the
+// cell's return to fault tolerance.
 func TestRareRestartsDoNotCountAsFlapping(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

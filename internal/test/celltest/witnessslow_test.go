@@ -34,8 +34,8 @@ func TestSurvivorKeepsLockWithSlowWitnessStore(t *testing.T) {
 	}, withoutLog)
 }
 
-// Once an external tie-breaker has let the survivor of a two-node cell continue alone, the survivor
-// can replace the dead node even if the tie-breaker goes down.
+// An operator can replace the dead node of a two-node cell even if the external store whose vote
+// gave the survivor a quorum has since gone down.
 func TestLoneNodeChangesVotersWhileWitnessStoreIsDown(t *testing.T) {
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {

@@ -134,8 +134,8 @@ func TestCellWithDisksDoesNotRebalanceVotesAcrossZones(t *testing.T) {
 	}, zones.setZone, func(o *chubby.Options) { o.AutoReplace = 10 * time.Second })
 }
 
-// When two replicas in different availability zones join a cell of three, at least one is a Raft
-// voter by the time both pass their readiness checks.
+// Two joining replicas that are due to become Raft voters do not both report ready until at least
+// one has been promoted.
 func TestReplicasJoiningTwoZonesGainVoteBeforeBothAreReady(t *testing.T) {
 	t.Parallel()
 	// The cell limits the voters per zone, so that it survives the loss of any zone. One new
@@ -179,8 +179,8 @@ func TestRollingUpdateIntoOneZoneKeepsQuorum(t *testing.T) {
 	}, expectThree, zones.setZone)
 }
 
-// If two of five voters crash, a joining nonvoter reports ready only after the cell has demoted the
-// dead voters and can therefore survive another crash.
+// After two of five voters crash, a new replica reports ready only once the cell can survive
+// another crash, so that a rolling update does not continue too early.
 func TestReplicaInFullZoneWaitsForDemotionOfDeadVoters(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -47,9 +47,10 @@ func TestStandbyTakesOverIfLeaderRestartsDuringLockDelay(t *testing.T) {
 	})
 }
 
-// With the Preempt option, the replica with the highest Priority takes the application leadership
-// back after an update or an occasional crash, even if another standby is waiting.
+// A healthy replica with the highest Priority and the Preempt option takes the application
+// leadership back after being restarted.
 func TestPreferredReplicaPreemptsAfterEachRestart(t *testing.T) {
+	// The replica crashes only twice, because the standbys stop giving way to a crash loop.
 	for how, times := range map[string]int{"crash": 2, "update": 5} {
 		run(t, how, 1, withDir, func(s *stage) {
 			for i := range 2 {

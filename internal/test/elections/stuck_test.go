@@ -86,9 +86,10 @@ func TestStuckLeaderIsReportedUntilItReturns(t *testing.T) {
 	})
 }
 
-// The status page warns when a RunLeader callback keeps running after its context is cancelled,
-// even in a client outside the cell, if that client passed a Priority.
+// A node's status page can warn about a client outside the cell whose RunLeader callback keeps
+// running long after its context was cancelled.
 func TestStuckRemoteLeaderIsReported(t *testing.T) {
+	// The warning about a remote client appears only if that client passed a Priority.
 	run(t, "", 1, withDir, func(s *stage) {
 		client := s.cell.Dial()
 		cancel, _ := s.startStuck(client, ordered(0))
@@ -141,8 +142,8 @@ func TestStuckLeaderWarningOmitsHiddenElectionPath(t *testing.T) {
 	})
 }
 
-// The HTTP liveness probe responds with 400 when the URL gives an invalid timeout for detecting a
-// hung application leader.
+// The HTTP liveness endpoint responds with 400 if the value of its "stuck" query parameter is not a
+// positive duration.
 func TestLivezRefusesInvalidStuckLimit(t *testing.T) {
 	// The parameter "stuck" says how long a leader may keep running after its context is cancelled,
 	// and must be a positive duration.
