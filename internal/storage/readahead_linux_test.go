@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Using the memory-mapped Raft log and snapshot files after they leave the page cache causes no
-// major page fault, which on a hung disk could freeze the process.
+// The Raft storage loads data from disk with read calls instead of page faults, because a page
+// fault on a hung disk could freeze the whole process.
 func TestStoreCallsCauseNoMajorPageFaults(t *testing.T) {
 	// The test evicts the files from the page cache, and counts the faults of this thread.
 	runtime.LockOSThread()

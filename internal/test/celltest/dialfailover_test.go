@@ -334,8 +334,8 @@ func TestLockAndWatchSurviveOverloadedMember(t *testing.T) {
 	})
 }
 
-// After a client's write is interrupted by a failed reconnection, the client's next write is really
-// stored, not mistaken for a retry of the first.
+// A client loses no acknowledged write when an overloaded node refuses the client's attempt to
+// reconnect.
 func TestRefusedReconnectLosesNoWrite(t *testing.T) {
 	t.Parallel()
 	// The cell recognizes retries by their sequence number. If the client reused a number, the cell

@@ -177,11 +177,12 @@ func TestCrashingNewReplicasCannotBreakQuorum(t *testing.T) {
 	})
 }
 
-// A new replica reports ready after it has run for 10 s to prove that it is stable, even if the
-// Raft leader changes meanwhile.
+// A change of Raft leader neither shortens nor restarts the 10 s that a new replica must run before
+// it reports ready.
 func TestNewReplicaIsReadyAfterRunningTenSeconds(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
+	// The wait proves that the replica is stable.
 	for _, replicas := range []int{1, 7} {
 		synctest.Test(t, func(t *testing.T) {
 			s, old := runReplicas(t, replicas)

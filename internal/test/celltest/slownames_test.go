@@ -24,8 +24,8 @@ func (n slowNames) LookupHost(ctx context.Context, host string) (hook.Hosts, err
 	return hook.Hosts{host}, ctx.Err()
 }
 
-// When the connection between two members breaks while DNS is slow, a write still succeeds in time
-// by being relayed through the third member.
+// A follower that is cut off from the Raft leader completes a write through another node within 12
+// s, even if every DNS lookup takes 5 s.
 func TestRelayDoesNotWaitForSlowDNS(t *testing.T) {
 	t.Parallel()
 	var slow atomic.Bool

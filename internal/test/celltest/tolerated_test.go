@@ -76,8 +76,8 @@ func TestNewRaftLeaderDoesNotCountUnreachableVoter(t *testing.T) {
 	}, calm)
 }
 
-// A rolling update that turns off a two-node cell's external tie-breaker loses no data, even if one
-// node is already dead.
+// A two-node cell that survived a failure thanks to an external tie-breaker keeps its data when a
+// new node with no tie-breaker replaces the survivor.
 func TestDroppingWitnessKeepsDataWithReplicaDown(t *testing.T) {
 	// This happens during a rolling update that removes the Witness option.
 	synctest.Test(t, func(t *testing.T) {
