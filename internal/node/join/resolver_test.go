@@ -14,8 +14,8 @@ import (
 	"github.com/chubbygo/chubby/internal/node/leadership"
 )
 
-// The DNS resolver does not let a slow lookup block its caller, and remembers an address for a
-// while after it disappears from DNS.
+// The DNS resolver waits for a slow lookup only as long as its caller allows, and remembers an
+// address for a while after it disappears from DNS.
 func TestResolverBoundsWaitsAndKeepsAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
