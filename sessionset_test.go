@@ -101,6 +101,17 @@ func TestLockGrantedAfterLeaseRanOutWaitsForRenewal(t *testing.T) {
 		if _, _, err := s.Acquire(ctx, request); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("Lock in jeopardy returned %v, want a timeout", err)
 		}
+		// The failed call gives the lock back in the background. The next call must not queue behind
+		// it, because the node reports grants from the queue only to its own Set.
+		for ; ; time.Sleep(time.Millisecond) {
+			info, err := n.LockInfo(t.Context(), "/l")
+			if err != nil {
+				t.Fatal(err)
+			}
+			if len(info.Holders) == 0 {
+				break
+			}
+		}
 		time.AfterFunc(100*time.Millisecond, func() { n.cell.TryGo(set.RunKeeper) })
 		l, _, err := s.Acquire(t.Context(), request)
 		if err != nil || s.State() != holder.Active || l.Context().Err() != nil {
