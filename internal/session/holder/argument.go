@@ -57,6 +57,6 @@ package holder
 // A virtual machine that is frozen together with its clock cannot know that time has passed. Its
 // contexts end when it hears from the cell. Until then only the fencing token protects the resource.
 //
-// TestLockContextIsCancelledOnTimeInAnyOrderOfEvents checks steps 2 to 4 and MaxHold in every order of the Lease's events.
-// It does not cover the goroutines around the Lease. Those are tested on real members, by the tests
-// that internal/test/mutants/session.md names.
+// TestLockContextIsCancelledOnTimeInAnyOrderOfEvents checks steps 2 to 4 and MaxHold in every order
+// of the Lease's events. It does not cover the goroutines around the Lease. Those are tested on
+// real members, by the tests that internal/test/mutants/session.md names.
