@@ -66,7 +66,7 @@ type failure struct {
 	harmless  bool // the service recovers without an operator
 }
 
-// failures lists the cases of docs/failures.md, except for two. chubby cannot detect a leader that
+// failures lists the cases of docs/failures.md, except for two. Package elections covers a leader that
 // deadlocks while its context is live, and package celltest covers a disk that was restored from a
 // snapshot.
 var failures = []failure{
