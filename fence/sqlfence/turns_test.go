@@ -1,0 +1,150 @@
+package sqlfence
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// startWorkers starts n fenced calls, which must all succeed.
+func startWorkers(t *testing.T, n int, fenced fencedCall, work func(*sql.Tx) error) *sync.WaitGroup {
+	workers := new(sync.WaitGroup)
+	for range n {
+		workers.Go(func() {
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+			defer cancel()
+			if err := fenced(ctx, work); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	return workers
+}
+
+// Guard.Do lets one transaction wait for the row, however long the work of another takes, so that
+// the next holder never queues behind a long backlog.
+func TestOnlyOneGoroutinePerGuardWaitsForRowLock(t *testing.T) {
+	withFakePostgres(t, func(t *testing.T, server *fakePostgres) {
+		defer startWorkers(t, 12, server.do, workFor(20*time.Second)).Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), 19*time.Second)
+		defer cancel()
+		synctest.Wait()
+		if err := server.do(ctx, workFor(0)); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("a worker with a deadline: got %v, want DeadlineExceeded", err)
+		}
+		synctest.Wait()
+		if got := server.waiters.Load(); got != 1 {
+			t.Errorf("%d transactions wait for the row, want 1", got)
+		}
+		if got := server.db.Stats().InUse; got > 6 {
+			t.Errorf("%d connections are in use, want at most 6", got)
+		}
+	})
+}
+
+// Calls of Guard.Do run in the order of their arrival, although they replace their transactions
+// while they wait.
+func TestDoKeepsOrderOfArrival(t *testing.T) {
+	withFakePostgres(t, func(t *testing.T, server *fakePostgres) {
+		var started atomic.Int64
+		for want := range int64(10) {
+			defer startWorkers(t, 1, server.do, func(tx *sql.Tx) error {
+				if got := started.Add(1) - 1; got != want {
+					t.Errorf("call %d ran in position %d", want, got)
+				}
+				return workFor(1103 * time.Millisecond)(tx) // never ends during a replacement
+			}).Wait()
+			time.Sleep(70 * time.Millisecond)
+		}
+	})
+}
+
+// Calls that wait for much longer than the idle timeout succeed, whatever the size of the pool.
+func TestWaitForRowIsNotIdleTime(t *testing.T) {
+	forDoAndCheck(t, func(t *testing.T, server *fakePostgres, fenced fencedCall) {
+		for connections := range 5 { // 0 means no limit
+			server.db.SetMaxOpenConns(connections)
+			startWorkers(t, 8, fenced, workFor(3*fakeIdleTimeout)).Wait()
+		}
+	})
+}
+
+// Only the calls of Guard.Do that got a dead connection hang, at whichever statement it died.
+func TestDoContinuesBesideDeadConnections(t *testing.T) {
+	for name, c := range map[string]struct {
+		diesAt       string
+		dead         int
+		refusesProbe bool
+		delayMax     time.Duration
+	}{
+		"row lookup":          {diesAt: "SELECT", dead: 1},
+		"begin":               {diesAt: "BEGIN", dead: 1},
+		"settings":            {diesAt: "SET", dead: 1},
+		"whole pool":          {diesAt: "BEGIN", dead: 10, delayMax: 3 * time.Second},
+		"update":              {diesAt: "UPDATE", dead: 1, delayMax: 3 * time.Second},
+		"three updates":       {diesAt: "UPDATE", dead: 3, delayMax: 9 * time.Second},
+		"without SKIP LOCKED": {diesAt: "UPDATE", dead: 1, refusesProbe: true, delayMax: 3 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFakePostgres(t, func(t *testing.T, server *fakePostgres) {
+				server.diesAt, server.refusesProbe = c.diesAt, c.refusesProbe
+				server.deaths.Store(int64(c.dead))
+				const healthy = 20
+				ctx, cancel := context.WithCancel(t.Context())
+				var workers sync.WaitGroup
+				var committed atomic.Int64
+				for range c.dead + healthy {
+					workers.Go(func() {
+						if server.do(ctx, workFor(0)) == nil {
+							committed.Add(1)
+						}
+					})
+				}
+				time.Sleep(c.delayMax)
+				synctest.Wait()
+				if got := committed.Load(); got != healthy {
+					t.Errorf("%d transactions committed within %v, want %d", got, c.delayMax, healthy)
+				}
+				cancel()
+				workers.Wait()
+			})
+		})
+	}
+}
+
+// Workers that share a Guard do not deadlock if they check a transaction twice, or use two
+// databases in the same order.
+func TestGuardAllowsNestedCalls(t *testing.T) {
+	forDoAndCheck(t, func(t *testing.T, orders *fakePostgres, fenced fencedCall) {
+		ledger := newFakePostgres(t, orders.guard)
+		startWorkers(t, 8, fenced, func(tx *sql.Tx) error {
+			time.Sleep(time.Millisecond) // the other workers queue up
+			ctx := t.Context()
+			return errors.Join(orders.guard.Check(ctx, tx, fakeToken), ledger.check(ctx, workFor(0)), ledger.do(ctx, workFor(0)))
+		}).Wait()
+	})
+}
+
+// An empty transaction takes four round trips. Each further concurrent transaction adds only the
+// one round trip for which it has the row.
+func TestGuardOverlapsRoundTrips(t *testing.T) {
+	for _, n := range []int{1, 50} {
+		t.Run(fmt.Sprint("workers=", n), func(t *testing.T) {
+			forDoAndCheck(t, func(t *testing.T, server *fakePostgres, fenced fencedCall) {
+				server.roundTrip = 10 * time.Millisecond
+				startWorkers(t, 1, fenced, workFor(0)).Wait() // the first call of a Guard takes longer
+				began := time.Now()
+				startWorkers(t, n, fenced, workFor(0)).Wait()
+				if got, want := int(time.Since(began)/server.roundTrip), 3+n; got != want {
+					t.Errorf("the transactions took %d round trips, want %d", got, want)
+				}
+			})
+		})
+	}
+}
