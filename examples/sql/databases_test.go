@@ -26,6 +26,7 @@ type database struct {
 	driver, source string
 	levels         []sql.IsolationLevel
 	number         string // SQL type of an auto-increment column
+	waiters        string // query that counts the transactions that wait for a row; SQLite has none
 }
 
 func (d *database) open(t *testing.T) *sql.DB {
@@ -43,14 +44,16 @@ func (d *database) open(t *testing.T) *sql.DB {
 func databases(t *testing.T) map[string]*database {
 	levels := []sql.IsolationLevel{sql.LevelDefault, sql.LevelReadUncommitted, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable}
 	mysql := func(source string) *database {
-		return &database{"mysql", source, levels, "BIGINT AUTO_INCREMENT PRIMARY KEY"}
+		return &database{"mysql", source, levels, "BIGINT AUTO_INCREMENT PRIMARY KEY",
+			"SELECT count(*) FROM information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT'"}
 	}
 	all := map[string]*database{"sqlite": {
 		"sqlite", "file:" + filepath.Join(t.TempDir(), "db") + "?_pragma=busy_timeout(10000)&_pragma=journal_mode(wal)",
-		levels[:1], "INTEGER PRIMARY KEY AUTOINCREMENT",
+		levels[:1], "INTEGER PRIMARY KEY AUTOINCREMENT", "",
 	}}
 	if socket := postgres(t); socket != "" {
-		all["postgres"] = &database{"pgx", "host=" + socket + " user=postgres dbname=postgres", levels, "BIGSERIAL PRIMARY KEY"}
+		all["postgres"] = &database{"pgx", "host=" + socket + " user=postgres dbname=postgres", levels, "BIGSERIAL PRIMARY KEY",
+			"SELECT count(*) FROM pg_locks WHERE NOT granted"}
 	}
 	if socket := mariadb(t); socket != "" {
 		all["mariadb"] = mysql("root@unix(" + socket + ")/mysql")
@@ -143,7 +146,9 @@ func mariadb(t *testing.T) string {
 	}
 	data, socket := filepath.Join(s.dir, "data"), filepath.Join(s.dir, "socket")
 	s.run(t, "mariadb-install-db", "--no-defaults", "--datadir="+data, "--auth-root-authentication-method=normal", "--skip-test-db")
-	cmd := s.command(server, "--no-defaults", "--datadir="+data, "--socket="+socket, "--skip-networking", "--pid-file="+filepath.Join(s.dir, "pid"))
+	// The default engine has no row locks, so the tests fail unless sqlfence.Schema chooses InnoDB.
+	cmd := s.command(server, "--no-defaults", "--default-storage-engine=MyISAM",
+		"--datadir="+data, "--socket="+socket, "--skip-networking", "--pid-file="+filepath.Join(s.dir, "pid"))
 	var log strings.Builder
 	cmd.Stderr = &log
 	if err := cmd.Start(); err != nil {

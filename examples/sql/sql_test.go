@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/chubbygo/chubby/fence"
 	"github.com/chubbygo/chubby/fence/sqlfence"
@@ -68,7 +69,7 @@ func TestGuardRejectsStaleHoldersInRealDatabases(t *testing.T) {
 				a, b := d.open(t), d.open(t)
 				for _, s := range []string{
 					"DROP TABLE IF EXISTS chubby_fence", "DROP TABLE IF EXISTS work", sqlfence.Schema, sqlfence.Schema,
-					"CREATE TABLE work (n " + d.number + ", epoch BIGINT, generation BIGINT)",
+					"CREATE TABLE work (n " + d.number + ", epoch BIGINT, generation BIGINT) /*! ENGINE=InnoDB */",
 				} {
 					if _, err := a.Exec(s); err != nil {
 						t.Fatal(err)
@@ -106,6 +107,9 @@ func TestGuardRejectsStaleHoldersInRealDatabases(t *testing.T) {
 		}
 		t.Run(name+"/first", func(t *testing.T) { firsts(t, d) })
 		t.Run(name+"/open", func(t *testing.T) { openTransactions(t, d) })
+		if d.waiters != "" {
+			t.Run(name+"/backlog", func(t *testing.T) { backlog(t, d) })
+		}
 		t.Run(name+"/names", func(t *testing.T) { names(t, d) })
 		t.Run(name+"/languages", func(t *testing.T) { otherLanguage(t, d) })
 	}
@@ -180,14 +184,10 @@ func openTransactions(t *testing.T, d *database) {
 			})
 		}()
 		<-open
-		go func() {
-			second <- guard.Do(t.Context(), b, holder(9, c.second), func(tx *sql.Tx) error { return write(tx, holder(9, c.second)) })
-		}()
-		select {
-		case err := <-second:
+		// The second holder writes nothing, so only the Guard can make it wait.
+		go func() { second <- guard.Do(t.Context(), b, holder(9, c.second), noWork) }()
+		if err := awaitBlocked(t, d, holder(9, c.second), second); err != nil {
 			t.Errorf("%d: the second transaction did not wait for the first: %v", i, err)
-			second <- err
-		default:
 		}
 		close(resume)
 		if err := <-first; !errors.Is(err, c.end) {
@@ -196,6 +196,62 @@ func openTransactions(t *testing.T, d *database) {
 		if err := <-second; !errors.Is(err, c.want) {
 			t.Errorf("%d: the second transaction: %v, want %v", i, err, c.want)
 		}
+	}
+}
+
+func noWork(*sql.Tx) error { return nil }
+
+// awaitBlocked waits until the database shows that it blocks the transaction of s. It returns an
+// error if that transaction puts its result into the buffered channel first.
+func awaitBlocked(t *testing.T, d *database, s fence.Sequencer, result chan error) error {
+	if d.waiters == "" {
+		// SQLite does not list its waiters. But without a busy timeout, it fails instead of waiting.
+		impatient := database{driver: d.driver, source: strings.Replace(d.source, "busy_timeout(10000)", "busy_timeout(0)", 1)}
+		if err := guard.Do(t.Context(), impatient.open(t), s, noWork); err == nil || !strings.Contains(err.Error(), "SQLITE_BUSY") {
+			return fmt.Errorf("got %v without a busy timeout, want SQLITE_BUSY", err)
+		}
+		return nil
+	}
+	db := d.open(t)
+	for {
+		select {
+		case err := <-result:
+			result <- err
+			return fmt.Errorf("it returned %v", err)
+		case <-time.After(150 * time.Millisecond): // InnoDB updates its list only if nobody has read it for 0.1 s
+		}
+		var waiters int
+		if err := db.QueryRow(d.waiters).Scan(&waiters); err != nil || waiters > 0 {
+			return err
+		}
+	}
+}
+
+// backlog checks that at most one transaction of a Guard waits in the database, even behind work
+// that takes so long that the Guard suspects a dead connection.
+func backlog(t *testing.T, d *database) {
+	db, observer := d.open(t), d.open(t)
+	db.SetMaxOpenConns(0)
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	err := guard.Do(t.Context(), db, holder(10, 1), func(*sql.Tx) error {
+		for range 8 {
+			workers.Go(func() {
+				if err := guard.Do(t.Context(), db, holder(10, 1), noWork); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		time.Sleep(3 * time.Second) // the long work
+		var waiters int
+		err := observer.QueryRow(d.waiters).Scan(&waiters)
+		if waiters > 1 {
+			t.Errorf("%d transactions wait in the database, want at most 1", waiters)
+		}
+		return err
+	})
+	if err != nil {
+		t.Error(err)
 	}
 }
 
