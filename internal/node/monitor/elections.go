@@ -98,6 +98,8 @@ func (m *Monitor) surveyElections(s *Survey, root *state.State) {
 		if l.Mode == fence.Exclusive {
 			lock.Leader = l.Holders[0].Session
 		}
-		s.Candidates[l.Path] = candidacy.NewElection(l.Path, lock, files)
+		e := candidacy.NewElection(l.Path, lock, files)
+		e.CountOthers(func(session uint64) bool { return root.WaitersOf(l.Path, session) > 0 })
+		s.Candidates[l.Path] = e
 	}
 }
