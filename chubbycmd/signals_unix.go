@@ -16,12 +16,20 @@ var userSignals = []os.Signal{syscall.SIGUSR1, syscall.SIGUSR2}
 // useOwnProcessGroup makes cmd start in a new process group, which its children inherit.
 func useOwnProcessGroup(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }
 
-// terminateProgram sends SIGTERM to a program, or to its whole process group if it has its own.
+// terminateProgram sends SIGTERM to a program, and then SIGCONT, because a suspended process must
+// resume to handle the signal.
 func terminateProgram(cmd *exec.Cmd) error {
+	err := signalProgram(cmd, syscall.SIGTERM)
+	_ = signalProgram(cmd, syscall.SIGCONT) // the program may have exited by now
+	return err
+}
+
+// signalProgram sends s to a program, or to its whole process group if it has its own.
+func signalProgram(cmd *exec.Cmd, s syscall.Signal) error {
 	if cmd.SysProcAttr == nil {
-		return cmd.Process.Signal(syscall.SIGTERM)
+		return cmd.Process.Signal(s)
 	}
-	if err := syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM); !errors.Is(err, syscall.ESRCH) {
+	if err := syscall.Kill(-cmd.Process.Pid, s); !errors.Is(err, syscall.ESRCH) {
 		return err
 	}
 	return os.ErrProcessDone

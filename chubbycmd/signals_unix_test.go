@@ -4,6 +4,7 @@ package chubbycmd
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"io"
 	"os"
@@ -63,6 +64,39 @@ func TestProgramGetsStopSignalOnce(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// SIGTERM resumes a suspended program, which would otherwise never exit, and so keep its lock.
+func TestStopSignalResumesSuspendedProgram(t *testing.T) {
+	addr := cell(t)
+	const program = `trap 'exit 7' TERM; guard=$PPID; (kill -STOP $$; echo $guard $$); while :; do sleep 0.05; done`
+	for how, end := range map[string]func(chubby, guard, program int){
+		"forwarded": func(chubby, _, _ int) { killAll(chubby) },
+		"direct":    func(_, guard, program int) { killAll(program, guard) },
+	} {
+		t.Run(how, func(t *testing.T) {
+			t.Parallel()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			cmd := exec.CommandContext(ctx, os.Args[0],
+				"chubby", "lock", "/"+how, "--addrs", addr, "--timeout", "1m", "--", "sh", "-c", program)
+			out, err := cmd.StdoutPipe()
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := cmd.Start(); err != nil {
+				t.Fatal(err)
+			}
+			var guard, pid int
+			if _, err := fmt.Fscanln(out, &guard, &pid); err != nil {
+				t.Fatal(err)
+			}
+			end(cmd.Process.Pid, guard, pid)
+			if err := cmd.Wait(); cmd.ProcessState.ExitCode() != 7 {
+				t.Errorf("got %v, want the program's exit code 7", err)
+			}
+		})
 	}
 }
 
