@@ -147,3 +147,12 @@ func TestUnwritableOutputExitsAsUncertain(t *testing.T) {
 		t.Errorf("what was set is %q, %d", out, code)
 	}
 }
+
+// chubby ls on a file suggests the command that prints the file.
+func TestListOfFileSuggestsGet(t *testing.T) {
+	useCell(t)
+	typed(t, "", "set", "/config", "v")
+	if _, _, errs := typed(t, "", "ls", "/config"); !strings.Contains(errs, "to print the file, run: chubby get /config") {
+		t.Errorf("got %q, want a hint to print the file", errs)
+	}
+}
