@@ -97,3 +97,27 @@ func TestClosedStdinOrStdoutIsUsageError(t *testing.T) {
 		}
 	}
 }
+
+// With 2>&1, neither a warning nor the summary gets into a backup, but an error is still printed.
+func TestBackupWithBothStreamsInOneFile(t *testing.T) {
+	bare(t)
+	addrs := cell(t) + ",127.0.0.1:99999" // the invalid port causes a warning
+	backup := func(args ...string) (code int, output string) {
+		cmd := exec.Command(os.Args[0], append([]string{"chubby", "backup", "--timeout", "1m"}, args...)...)
+		out, _ := cmd.CombinedOutput()
+		return cmd.ProcessState.ExitCode(), string(out)
+	}
+	for _, name := range []string{"-", "/dev/fd/1"} {
+		code, out := backup(name, "--addrs", addrs)
+		if _, err := epoch.Verify(strings.NewReader(out)); code != exitDone || err != nil {
+			t.Errorf("backup %s: exit code %d, and %v", name, code, err)
+		}
+		code, _, errs := typed(t, out+"summary\n", "verify", "-")
+		if code != 1 || !strings.Contains(errs, "head -c") || strings.Contains(errs, "corrupt") || strings.Contains(errs, "another backup") {
+			t.Errorf("verify with text after the backup: got %d, %q; want the command that removes the text", code, errs)
+		}
+	}
+	if code, out := backup("-", "--addrs", cell(t), "--cell", "other"); code == exitDone || !strings.Contains(out, "--cell") {
+		t.Errorf("got %d, %q; want an error about the cell's name", code, out)
+	}
+}
