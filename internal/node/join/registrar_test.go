@@ -185,6 +185,8 @@ func (n *node) Joined(j storage.Joining) error {
 	return nil
 }
 
+func (n *node) WriteFirstState(storage.Succession, []raft.Server) error { return errors.ErrUnsupported }
+
 func (n *node) Granted() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()

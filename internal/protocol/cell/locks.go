@@ -1,6 +1,8 @@
 package cell
 
 import (
+	"time"
+
 	"github.com/chubbygo/chubby/internal/protocol/rule"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/state"
@@ -22,6 +24,9 @@ func Locks(root *state.State, principal string, c *wire.LocksCall) (*wire.LocksA
 		l := wire.LockAt{Path: path, State: lockState(root, path)}
 		l.Ahead = root.Ahead(path, c.Session, c.Seq)
 		l.Held = make([]wire.HeldTime, len(l.State.Holders))
+		if c.Delays {
+			l.Delay = time.Duration(root.Lock(path).Delay) * time.Millisecond
+		}
 		a.Locks = append(a.Locks, l)
 		return len(l.Held)
 	}
@@ -33,7 +38,11 @@ func Locks(root *state.State, principal string, c *wire.LocksCall) (*wire.LocksA
 		return a, nil
 	}
 	last, examined, holders := "", 0, 0
-	root.Locked(c.Path, c.After, func(path string) bool {
+	list := root.Locked
+	if c.Delays {
+		list = root.Delayed
+	}
+	list(c.Path, c.After, func(path string) bool {
 		if examined == maxLocksExamined || holders >= maxHoldersPerPart || len(a.Locks) == int(c.Most) {
 			a.Next = last
 			return false
