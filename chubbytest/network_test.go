@@ -44,3 +44,17 @@ func TestSimulatedNetworkCarriesHTTPUntilPartition(t *testing.T) {
 		}
 	})
 }
+
+// A node reaches a server that listens Outside, even while the node is cut off from the other nodes.
+func TestOutsideListenerIsReachableDuringPartition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cell := chubbytest.NewCell(t, 3)
+		l := cell.Listen(chubbytest.Outside, 80)
+		cell.Partition([]int{0})
+		conn, err := cell.Transport(0).DialContext(t.Context(), "tcp", l.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		conn.Close()
+	})
+}
