@@ -48,7 +48,7 @@ func TestOperatorSurvivesRepeatedSwitchovers(t *testing.T) {
 	defer stop()
 	for i, zone := range []string{"a", "b", "c"} {
 		replicas.Go(func() {
-			err := lead(ctx, cell.Node(i).Client, cluster, zonePriority(zone, "c"), chubby.Preempt(time.Second))
+			err := lead(ctx, cell.Node(i).Client, cluster, zonePriority(zone, "c"), chubby.Preempt(time.Second), chubby.Watchdog(time.Minute))
 			if !errors.Is(err, context.Canceled) {
 				t.Errorf("the replica in zone %s has stopped: %v", zone, err)
 			}
