@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/chubbygo/chubby/internal/base/clock"
 	"github.com/chubbygo/chubby/internal/base/pace"
 	"github.com/chubbygo/chubby/internal/hook"
 	"github.com/chubbygo/chubby/internal/protocol/cell"
@@ -27,7 +28,7 @@ func newSessionSet(n *Node, to cell.Cell, listener session.Listener) *session.Se
 	return session.NewSet(session.Config{
 		Cell: to, Calls: new(pace.Calls), Principal: n.principal, Listener: listener,
 		Default:   session.Options{Name: "test", Lease: n.terms.lease, Grace: n.terms.grace},
-		Heartbeat: n.terms.heartbeat, Clock: n.terms.clock, Logger: slog.New(slog.DiscardHandler),
+		Heartbeat: n.terms.heartbeat, Clock: clock.ForHolder(n.terms.clock), Logger: slog.New(slog.DiscardHandler),
 
 		PrepareOpen:  func(context.Context, *command.Command, bool) error { return nil },
 		Admit:        func(context.Context, command.Command) error { return nil },
