@@ -13,7 +13,7 @@ type WrappedError struct {
 }
 
 func (e *WrappedError) Error() string {
-	return e.cause + "; to extract the backup, run: " + e.fix + " > extracted.chubby"
+	return e.cause + "; to extract the backup, run: " + e.fix + " > NEWFILE"
 }
 
 func (e *WrappedError) Unwrap() error { return ErrCorrupt }
