@@ -39,10 +39,7 @@ func main() {
 	}
 	guard := sqlfence.New("local", "/payer")
 	pay := func(who string, l *chubby.Leadership) {
-		err := guard.Do(ctx, db, l.Sequencer(), func(tx *sql.Tx) error {
-			_, err := tx.Exec("UPDATE account SET balance = balance - 10")
-			return err
-		})
+		err := guard.Do(ctx, db, l.Sequencer(), withdraw)
 		fmt.Printf("%s pays: %v\n", who, err)
 	}
 
@@ -65,4 +62,9 @@ func main() {
 		log.Fatal(err)
 	}
 	fmt.Println("balance:", balance)
+}
+
+func withdraw(tx *sql.Tx) error {
+	_, err := tx.Exec("UPDATE account SET balance = balance - 10")
+	return err
 }
