@@ -1,0 +1,90 @@
+package sim
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/chubbygo/chubby"
+)
+
+// The long-lived remote clients meet faults of the whole cell, so they may lose their locks. The
+// holder in this file has a healthy cell, and only its own connections and clocks fail.
+
+const (
+	holderHost = "10.0.2.3"
+	holderPath = "/held"
+)
+
+// checkRemoteHolder runs a remote client with one address and slow dials against the healthy cell.
+func (f *fleet) checkRemoteHolder() {
+	f.step = "remote holder"
+	f.logf("STEP %s", f.step)
+	// A DNS name that still lists departed replicas would be a second fault.
+	f.mu.Lock()
+	f.mu.namedAt, f.mu.cachedUntil = time.Time{}, time.Time{}
+	f.mu.Unlock()
+	ctx, cancel := context.WithTimeout(context.Background(), healTime)
+	defer cancel()
+	lease := pick(f.clientRNG, defaultLease/2, defaultLease)
+	m := f.newClientMachine("holder", holderHost, upTo(f.clientRNG, lease/8))
+	c, err := chubby.Dial(ctx, chubby.DialOptions{
+		Addrs:        []string{serviceName + port},
+		Cell:         "test",
+		Secret:       f.secret(),
+		Insecure:     !f.config.secret,
+		SessionLease: lease,
+		Logger:       slog.New(timelineHandler{f, "holder"}),
+		Network:      m,
+	})
+	if err != nil {
+		f.fatalf("%v", err)
+	}
+	defer c.Close()
+	defer f.net.Heal()
+	if len(f.replicas()) > 1 && oneIn(f.clientRNG, 2) {
+		f.holdPastFrozenMember(ctx, c, m, lease)
+	} else {
+		f.holdAfterSuspend(ctx, c, m, lease)
+	}
+}
+
+// holdPastFrozenMember fails the test if the holder has to stop because its member freezes.
+func (f *fleet) holdPastFrozenMember(ctx context.Context, c *chubby.Client, m *clientMachine, lease time.Duration) {
+	lock, err := c.Lock(ctx, holderPath)
+	if err != nil {
+		f.fatalf("%v", err)
+	}
+	held := lock.Context()
+	m.freezeMember(f.clientRNG.IntN(4))
+	if time.Sleep(lease + time.Second); held.Err() != nil {
+		f.fatalf("the holder had to stop in a healthy cell: %v", context.Cause(held))
+	}
+	f.countEvent("lock held past a frozen member")
+}
+
+// holdAfterSuspend fails the test if a lock with a MaxHold, taken right after a suspend, overlaps
+// with the next holder's.
+func (f *fleet) holdAfterSuspend(ctx context.Context, c *chubby.Client, m *clientMachine, lease time.Duration) {
+	if _, err := c.Set(ctx, holderPath, nil); err != nil { // opens the session
+		f.fatalf("%v", err)
+	}
+	time.Sleep(upTo(f.clientRNG, time.Second))
+	m.suspend(upTo(f.clientRNG, lease))
+	lock, err := c.Lock(ctx, holderPath, chubby.MaxHold(500*time.Millisecond))
+	if err != nil {
+		f.fatalf("%v", err)
+	}
+	done := lock.Context().Done()
+	time.Sleep(100 * time.Millisecond) // until the holder has acknowledged the grant
+	m.cutFrom(f.hosts()...)
+	if _, err := f.processes()[0].node.Lock(ctx, holderPath); err != nil {
+		f.fatalf("the next holder: %v", err)
+	}
+	select {
+	case <-done:
+		f.countEvent("lock passed on after a suspend")
+	default:
+		f.fatalf("two processes hold %s", holderPath)
+	}
+}
