@@ -111,6 +111,7 @@ func TestOneAddressLeadsPastOlderCell(t *testing.T) {
 func TestOneAddressFindsQuorumAfterLongOutage(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+		mustSet(t, cell.Node(0), "/key", "") // Member 0 must accept the first connection.
 		lock := mustLock(t, dialThroughBalancer(cell, 3*time.Second, routeTo(cell, 0), routeTo(cell, 1)), "/job")
 		cell.Partition([]int{0}, []int{1}, []int{2})
 		time.Sleep(30 * time.Second)
