@@ -107,9 +107,11 @@ func (s *simulation) miss(what string) {
 // strike adds a fault to the story. holds are the locks of the process that it hits.
 func (s *simulation) strike(holds []*hold, format string, args ...any) {
 	situation := ""
-	for _, h := range holds {
+	for i, h := range holds {
 		h.watched.Store(true)
-		situation = fmt.Sprintf("; %s holds %s with token %d", h.process.name, h.Path, h.Generation)
+		if i >= len(holds)-3 { // A process may hold hundreds of locks, so name only the latest.
+			situation += fmt.Sprintf("; %s holds %s with token %d", h.process.name, h.Path, h.Generation)
+		}
 	}
 	s.story.strike(situation)
 	s.story.note("FAULT: "+format, args...)
