@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
+	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -12,7 +14,6 @@ import (
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbyhttp"
 	"github.com/chubbygo/chubby/chubbytest"
-	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // remoteStore makes each access to the cell a Call, so that faults can hit it.
@@ -33,8 +34,7 @@ func (s remoteStore) Set(ctx context.Context, path string, data []byte, conds ..
 
 // The shop never gives one number to two orders, and takes orders again after each fault.
 func TestOrdersUnderFaults(t *testing.T) {
-	slow.SkipUnlessEnabled(t)
-	slow.LimitSeeds()
+	t.Setenv("CHUBBYTEST_SEEDS", cmp.Or(os.Getenv("CHUBBYTEST_SEEDS"), "1")) // delete this line to run ten seeds
 	chubbytest.Simulate(t, 3, func(t *testing.T, cell *chubbytest.Cell) chubbytest.Service {
 		data, customer := cell.Dial(), &http.Client{Transport: cell.Transport(chubbytest.Outside)}
 		var requests atomic.Int64
