@@ -1,0 +1,5 @@
+//go:build !race
+
+package chubbytest
+
+func avoidRaceDetectorCrash() (restore func()) { return func() {} }
