@@ -123,7 +123,7 @@ func TestServeExitCodeTellsIfRestartHelps(t *testing.T) {
 		{chubby.ErrRemoved, true},
 		{chubby.ErrCorrupt, true},
 		{chubby.ErrWrongCell, true},
-		{fault.Passing{Err: chubby.ErrRemoved}, false}, // a node without a disk restarts as a new member
+		{fault.RestartableError{Err: chubby.ErrRemoved}, false}, // a node without a disk restarts as a new member
 		{chubby.ErrInUse, false},
 		{syscall.EADDRNOTAVAIL, false},
 		{syscall.EIO, false},

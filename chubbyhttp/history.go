@@ -68,7 +68,7 @@ func newHistoryView(r *probeRound, o *chubby.Overview) (v historyView) {
 	}
 	events, longest := health.LastHour(r.answers, named)
 	if d := now.Sub(r.ownStatus.Began); d < historyLength {
-		v.UptimeNote = "this node started " + health.Brief(d) + " ago"
+		v.UptimeNote = "this node started " + health.FormatBriefDuration(d) + " ago"
 	}
 	v.Lanes = buildLanes(events, longest, now)
 	if rates, times := buildCharts(r, now); rates != nil {
@@ -83,7 +83,7 @@ func newHistoryView(r *probeRound, o *chubby.Overview) (v historyView) {
 		events = events[:eventsShownMax]
 	}
 	for _, e := range events {
-		x := eventRow{"ok", "pass", e.Time.UTC().Format("15:04"), health.Past(e)}
+		x := eventRow{"ok", "pass", e.Time.UTC().Format("15:04"), health.FormatEvent(e)}
 		switch {
 		case e.Kind == chubby.PastElected:
 			x.Icon = "lead"
@@ -125,7 +125,7 @@ func buildLanes(events []chubby.PastEvent, s *chubby.Status, now time.Time) []ti
 	}
 	endBar := func(to float64) {
 		if leaderID != "" && to > from {
-			leaders.Bars = append(leaders.Bars, newTimelineBar(from, to, "l", health.Plain(leaderID)))
+			leaders.Bars = append(leaders.Bars, newTimelineBar(from, to, "l", health.Escape(leaderID)))
 		}
 		leaderID = ""
 	}
@@ -234,7 +234,7 @@ func buildCharts(r *probeRound, now time.Time) (rates, times *chart) {
 		if d < time.Millisecond {
 			return "< 1 ms"
 		}
-		return health.Brief(d)
+		return health.FormatBriefDuration(d)
 	}
 	took := func(d time.Duration) string {
 		if m.Writes == 0 {

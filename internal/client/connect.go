@@ -46,7 +46,7 @@ type connectAttempt struct {
 
 // connect returns the first connection that an attempt opens to the address. It fails when the
 // oldest attempt fails, or when ctx ends. The connection outlives ctx.
-func (l *memberLink) connect(ctx context.Context, race *transport.Turns, firstDelay time.Duration) (*memberConn, error) {
+func (l *memberLink) connect(ctx context.Context, race *transport.HandshakeRace, firstDelay time.Duration) (*memberConn, error) {
 	var running []*connectAttempt // the oldest first
 	defer func() {
 		for _, a := range running {
@@ -98,7 +98,7 @@ func (l *memberLink) connect(ctx context.Context, race *transport.Turns, firstDe
 // startAttempt starts an attempt, which sends itself to finished unless it is cancelled. It returns
 // nil if the Cell is closed. The transport waits for the goroutine, so that connect need not wait for
 // a Network that ignores its context.
-func (l *memberLink) startAttempt(race *transport.Turns, finished chan<- *connectAttempt) *connectAttempt {
+func (l *memberLink) startAttempt(race *transport.HandshakeRace, finished chan<- *connectAttempt) *connectAttempt {
 	ctx, cancel := context.WithCancel(l.ctx)
 	a := &connectAttempt{cancel: cancel}
 	if !l.cell.TryGo(func() {
@@ -117,7 +117,7 @@ func (l *memberLink) startAttempt(race *transport.Turns, finished chan<- *connec
 
 // startHedgeTimer returns a channel that fires when the next attempt is due, or nil if the client
 // works through another address. The result is valid until changed is closed.
-func (r *Cell) startHedgeTimer(s hedgeSchedule, answeredAt time.Time) (hedge <-chan time.Time, changed <-chan struct{}) {
+func (r *Backend) startHedgeTimer(s hedgeSchedule, answeredAt time.Time) (hedge <-chan time.Time, changed <-chan struct{}) {
 	lease := r.shortestLease()
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -53,7 +53,7 @@ type ownerWithLease struct {
 func (o *ownerWithLease) Lease() time.Duration { return o.lease }
 
 // dialWithLease returns a client whose connections are old enough to be redialled without backoff.
-func dialWithLease(t *testing.T, n *memnet.Net, lease time.Duration, members ...*member) (*client.Cell, *switchboard) {
+func dialWithLease(t *testing.T, n *memnet.Net, lease time.Duration, members ...*member) (*client.Backend, *switchboard) {
 	t.Helper()
 	c, s := config(n, members...), &switchboard{Host: n.Host("client")}
 	c.Network = s

@@ -33,7 +33,7 @@ func (l *memberLink) shouldDiscover() bool {
 
 // startDiscovery runs discoverMembers in a goroutine, unless one is running. It reports whether it
 // started one.
-func (r *Cell) startDiscovery(c *memberConn) bool {
+func (r *Backend) startDiscovery(c *memberConn) bool {
 	if !r.discovering.CompareAndSwap(false, true) {
 		return false
 	}
@@ -55,7 +55,7 @@ func (r *Cell) startDiscovery(c *memberConn) bool {
 
 // discoverMembers asks a member for the list of members. It connects to those that no address leads
 // to, and drops discovered addresses that are no longer listed.
-func (r *Cell) discoverMembers(c *memberConn) {
+func (r *Backend) discoverMembers(c *memberConn) {
 	list := wire.KindManage.AppendMemberCall(nil, &wire.MemberCall{Op: wire.MemberList})
 	a, err := callAndDecode(r.ctx, c, wire.KindManage, list, wire.CallTime, wire.KindManage.ParseMemberAnswer)
 	if err != nil || len(a.Servers) == 0 {
@@ -113,7 +113,7 @@ func (r *Cell) discoverMembers(c *memberConn) {
 }
 
 // newLink returns the link to an address. The caller starts its run method.
-func (r *Cell) newLink(addr string, discovered bool) *memberLink {
+func (r *Backend) newLink(addr string, discovered bool) *memberLink {
 	l := &memberLink{cell: r, addr: addr, discovered: discovered, checkStream: make(chan struct{}, 1)}
 	l.ctx, l.cancel = context.WithCancel(r.ctx)
 	return l

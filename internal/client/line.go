@@ -10,9 +10,9 @@ import (
 	"github.com/chubbygo/chubby/internal/state/level"
 )
 
-// leaderLine is the stream to the cell leader, for a Client that caches. If no address leads to the
+// leaderConn is the stream to the cell leader, for a Client that caches. If no address leads to the
 // leader, as behind a load balancer, it is the stream to a member that forwards the calls.
-type leaderLine struct{ conn *memberConn }
+type leaderConn struct{ conn *memberConn }
 
 // leaderSearchInterval is the pause before the members are asked again which of them leads.
 const leaderSearchInterval = 100 * time.Millisecond
@@ -20,7 +20,7 @@ const leaderSearchInterval = 100 * time.Millisecond
 // pollTimeout is how long a cache's poll may go unanswered before its member counts as gone.
 const pollTimeout = wire.PollTime + wire.CallTime
 
-func (l leaderLine) Call(ctx context.Context, k wire.Kind, payload []byte) ([]byte, error) {
+func (l leaderConn) Call(ctx context.Context, k wire.Kind, payload []byte) ([]byte, error) {
 	timeout := wire.CallTime
 	if k == wire.KindCachePoll {
 		timeout = pollTimeout
@@ -29,7 +29,7 @@ func (l leaderLine) Call(ctx context.Context, k wire.Kind, payload []byte) ([]by
 }
 
 // Line waits until it has found the cell leader, or a member that forwards to it.
-func (r *Cell) Line(ctx context.Context) (cell.Line, error) {
+func (r *Backend) Line(ctx context.Context) (cell.Line, error) {
 	ctx, cancel := context.WithTimeout(ctx, cache.ClientLease)
 	defer cancel()
 	for {
@@ -37,7 +37,7 @@ func (r *Cell) Line(ctx context.Context) (cell.Line, error) {
 		changed, conns := r.mu.changed, r.members()
 		r.mu.Unlock()
 		if c := r.findLeader(ctx, conns); c != nil {
-			return leaderLine{c}, nil
+			return leaderConn{c}, nil
 		}
 		if !sleep(ctx, leaderSearchInterval, changed) {
 			return nil, ctx.Err()
@@ -47,7 +47,7 @@ func (r *Cell) Line(ctx context.Context) (cell.Line, error) {
 
 // findLeader asks all of conns which member leads, and returns the one that names itself. Otherwise
 // it returns a member that knows a leader outside conns, or nil.
-func (r *Cell) findLeader(ctx context.Context, conns []*memberConn) *memberConn {
+func (r *Backend) findLeader(ctx context.Context, conns []*memberConn) *memberConn {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type outcome struct {

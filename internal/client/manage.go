@@ -16,7 +16,7 @@ import (
 const noTimeout = 1 << 62
 
 // Manage sends an operator's call to the home.
-func (r *Cell) Manage(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
+func (r *Backend) Manage(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
 	var a wire.MemberAnswer
 	var memberErr error // the last attempt's error, if a member answered with it
 	payload := wire.KindManage.AppendMemberCall(nil, q)
@@ -48,7 +48,7 @@ func (r *Cell) Manage(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnsw
 // retryableManageErrors are a member's answers when the cell has not answered it yet, or when
 // another member must be asked.
 var retryableManageErrors = [...]error{
-	context.DeadlineExceeded, context.Canceled, transport.ErrNotFounded, transport.ErrNotLeader,
+	context.DeadlineExceeded, context.Canceled, transport.ErrNotBootstrapped, transport.ErrNotLeader,
 	fault.ErrNoLeader, fault.ErrClosed,
 }
 
@@ -79,7 +79,7 @@ func (m *memberConn) classifyManageError(err error, readOnly, wasUncertain bool)
 
 // connForOperatorCall returns the home, or another member if the home's release does not know
 // operators' calls.
-func (r *Cell) connForOperatorCall(home *memberConn) *memberConn {
+func (r *Backend) connForOperatorCall(home *memberConn) *memberConn {
 	const minLevel = 2 // feature level of the first release with operators' calls
 	if home.stream.Other().Level >= minLevel {
 		return home

@@ -43,7 +43,7 @@ func (v attemptResult) retryOverloadIf(retry bool) attemptResult {
 // retry makes attempts, each at the current home, until one settles the call. It gives up when ctx
 // ends, when lost is closed (see cell.Cell.Propose), when the Cell is closed, or after retries more
 // attempts unless that is 0.
-func (r *Cell) retry(
+func (r *Backend) retry(
 	ctx context.Context, lost <-chan struct{}, retries int, attempt func(c *memberConn, uncertain bool) attemptResult,
 ) error {
 	if err := rule.Ended(ctx); err != nil {
@@ -74,7 +74,7 @@ func (r *Cell) retry(
 		return nil
 	}
 	var last error
-	pause := pace.Pause{Min: minRetryBackoff, Max: maxRetryBackoff}
+	pause := pace.Backoff{Min: minRetryBackoff, Max: maxRetryBackoff}
 	for tries := 0; retries == 0 || tries <= retries; tries++ {
 		home, changed := r.home()
 		for until := time.Now().Add(maxRetryBackoff); home == nil && time.Now().Before(until); {
@@ -118,7 +118,7 @@ var (
 	capacityErrors = [...]error{fault.ErrOverloaded, fault.ErrNoSpace}
 	// wrongMemberErrors say that this member cannot serve the call now, though another one may.
 	wrongMemberErrors = [...]error{
-		transport.ErrNotFounded, transport.ErrNoHandler, fault.ErrWrongCell,
+		transport.ErrNotBootstrapped, transport.ErrNoHandler, fault.ErrWrongCell,
 		fault.ErrClosed, fault.ErrNoLeader, fault.ErrNoQuorum,
 	}
 )

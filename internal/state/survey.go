@@ -13,14 +13,14 @@ import (
 type Survey struct {
 	// Locks has the awaited locks first, by the longest wait. Elections follow, and then the other
 	// locks, both by path.
-	Locks []Standing
+	Locks []LockSummary
 	// Waited, Elections and Held count the locks of these three groups, including those left out of
 	// Locks.
 	Waited, Elections, Held int
 }
 
-// Standing describes one lock in a Survey.
-type Standing struct {
+// LockSummary describes one lock in a Survey.
+type LockSummary struct {
 	Path     string
 	LockView     // its Holders has only the first few holders
 	All      int // number of all holders
@@ -108,9 +108,9 @@ func (s *State) hasHolderNamed(path, search string) (found bool) {
 	return found
 }
 
-func (s *State) describeLock(c surveyCandidate) Standing {
+func (s *State) describeLock(c surveyCandidate) LockSummary {
 	l := c.lock
-	v := Standing{Path: c.path, All: l.holders, Election: c.election, First: c.oldestWaiter}
+	v := LockSummary{Path: c.path, All: l.holders, Election: c.election, First: c.oldestWaiter}
 	v.Mode, v.Generation, v.Waiters, v.Delayed = l.mode, l.generation, l.waiters, l.shut()
 	s.holders.prefix(c.path+"\x00", func(_ string, o *owner) bool {
 		h := Holder{Session: o.session, Seq: o.seq, Since: o.since, Hold: o.hold}

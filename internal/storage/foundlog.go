@@ -15,9 +15,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// foundLog collects the records and entries that can be read from a damaged log.db and its journal,
+// salvagedLog collects the records and entries that can be read from a damaged log.db and its journal,
 // including their free pages.
-type foundLog struct {
+type salvagedLog struct {
 	records  map[string][]byte // the newest version of each record, with its checksum
 	journals map[string]bool   // ids of the journals that log.db names or once named
 	entries  map[uint64][]*foundEntry
@@ -40,7 +40,7 @@ type foundEntry struct {
 }
 
 // addBoltValue adds a value from a page of log.db, if it is an intact entry or record.
-func (r *foundLog) addBoltValue(key, value []byte, at int64) {
+func (r *salvagedLog) addBoltValue(key, value []byte, at int64) {
 	if e, ok := parseBoltEntry(value); ok && bytes.Equal(key, binary.BigEndian.AppendUint64(nil, e.Index)) {
 		r.addEntry(e, foundEntry{fileSpan: fileSpan{at, len(value)}})
 		return
@@ -59,7 +59,7 @@ func (r *foundLog) addBoltValue(key, value []byte, at int64) {
 
 // addJournal adds the entries of the journal at path. It includes those that were moved to log.db,
 // because they may be damaged there.
-func (r *foundLog) addJournal(path string) error {
+func (r *salvagedLog) addJournal(path string) error {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -91,7 +91,7 @@ func (r *foundLog) addJournal(path string) error {
 }
 
 // addEntry keeps an entry if its checksum is right and it was not found before.
-func (r *foundLog) addEntry(e *raft.Log, found foundEntry) {
+func (r *salvagedLog) addEntry(e *raft.Log, found foundEntry) {
 	if len(e.Extensions) != 16 || binary.BigEndian.Uint64(e.Extensions) != entrySum(e.Index, e.Term, e.Type, e.Data) {
 		return
 	}
@@ -106,7 +106,7 @@ func (r *foundLog) addEntry(e *raft.Log, found foundEntry) {
 // newestRun returns the unbroken run of entries that follows the snapshot with the last index
 // covered and the given term. covered is 0 if there is no snapshot. If raft has replaced one run by
 // another, newestRun chooses as raft's voters do: by the last term, and then by the last index.
-func (r *foundLog) newestRun(covered, term uint64) (newestRun []*foundEntry) {
+func (r *salvagedLog) newestRun(covered, term uint64) (newestRun []*foundEntry) {
 	var last *foundEntry
 	for _, index := range slices.Sorted(maps.Keys(r.entries)) {
 		for _, e := range r.entries[index] {
@@ -134,13 +134,13 @@ func (r *foundLog) newestRun(covered, term uint64) (newestRun []*foundEntry) {
 	return newestRun
 }
 
-func (r *foundLog) vote() voteRecord {
+func (r *salvagedLog) vote() voteRecord {
 	b, _ := unsealRecord(r.records[string(keyVote)])
 	v, _ := decodeVote(b)
 	return v
 }
 
-func (r *foundLog) mark() markRecord {
+func (r *salvagedLog) mark() markRecord {
 	b, _ := unsealRecord(r.records[string(keyMark)])
 	m, _ := decodeMark(b)
 	return m

@@ -70,7 +70,7 @@ func copyReadable(dir, temp string) error {
 		return err
 	}
 	defer func() { _ = f.Close() }() // the file was only read
-	found := foundLog{
+	found := salvagedLog{
 		records:  map[string][]byte{},
 		journals: map[string]bool{},
 		entries:  map[uint64][]*foundEntry{},

@@ -9,7 +9,7 @@ import (
 // Writes measures the disk writes that calls wait for, and the syncs of a relaxed policy. It leaves
 // out the deletion of old entries, which is slow even on a good disk, and which no call waits for.
 type Writes struct {
-	Took           meter.Durations
+	Took           meter.Histogram
 	slowest        meter.Slowest
 	longestRunning func() time.Duration
 }

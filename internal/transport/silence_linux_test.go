@@ -18,7 +18,7 @@ func TestCallSurvivesStalledPeerWhoseKernelStillAcks(t *testing.T) {
 	t.Parallel()
 	var busy hook.Gate
 	patient := func(c *Config) {
-		c.Heartbeat, c.Patience = testHeartbeat, pace.NewPatience(testHeartbeat, time.Hour)
+		c.Heartbeat, c.Patience = testHeartbeat, pace.NewAdaptiveTimeout(testHeartbeat, time.Hour)
 	}
 	a := newTestTransport(t, nil, "a", patient)
 	b := newTestTransport(t, nil, "b", func(c *Config) { patient(c); c.Gate = &busy })

@@ -23,7 +23,7 @@ func TestClientKeepsOnlyFirstHandshakeThatStarts(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer client.Close()
-		var turns Turns
+		var turns HandshakeRace
 		type outcome struct {
 			s   *Stream
 			err error

@@ -37,21 +37,21 @@ var (
 	ErrLagged         = errors.New("events lost")
 )
 
-// Passing wraps a fatal error that a restart of the process cures, whatever the wrapped error is.
+// RestartableError wraps a fatal error that a restart of the process cures, whatever the wrapped error is.
 // It is for nodes without a disk, which start again as a new node.
-type Passing struct {
+type RestartableError struct {
 	Err  error
 	Cure string // what the operator should do; a node that rejoins by itself logs only Err
 }
 
-func (p Passing) Error() string {
+func (p RestartableError) Error() string {
 	if p.Cure == "" {
 		return p.Err.Error()
 	}
 	return p.Err.Error() + "; " + p.Cure
 }
 
-func (p Passing) Unwrap() error { return p.Err }
+func (p RestartableError) Unwrap() error { return p.Err }
 
 // ErrNotElected is exported by package chubby under the same name. It never crosses the wire: each
 // client derives it from the state of the lock.

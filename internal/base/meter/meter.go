@@ -21,8 +21,8 @@ var bucketBounds = [...]time.Duration{
 	time.Second, 2500 * time.Millisecond, 10 * time.Second,
 }
 
-// Durations is a histogram of how long something took.
-type Durations struct {
+// Histogram is a histogram of how long something took.
+type Histogram struct {
 	counts [len(bucketBounds) + 1]atomic.Uint64 // the last bucket counts durations above all bounds
 	sum    atomic.Int64
 }
@@ -40,14 +40,14 @@ func bucketIndex(took time.Duration) int {
 }
 
 // Observe records one duration.
-func (h *Durations) Observe(took time.Duration) {
+func (h *Histogram) Observe(took time.Duration) {
 	h.counts[bucketIndex(took)].Add(1)
 	h.sum.Add(int64(max(took, 0)))
 }
 
 // Read returns the cumulative buckets in rising order, the number of observations, and their sum. A
 // concurrent observation may be in the sum and not yet in the buckets.
-func (h *Durations) Read() (buckets []Bucket, count uint64, sum time.Duration) {
+func (h *Histogram) Read() (buckets []Bucket, count uint64, sum time.Duration) {
 	buckets = make([]Bucket, len(bucketBounds))
 	for i := range h.counts {
 		count += h.counts[i].Load()

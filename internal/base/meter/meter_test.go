@@ -11,7 +11,7 @@ import (
 // bucket's upper bound.
 func TestDurationsFillCumulativeBuckets(t *testing.T) {
 	// A negative duration is recorded as zero.
-	var h Durations
+	var h Histogram
 	for _, d := range []time.Duration{-time.Second, 0, 100 * time.Microsecond, 101 * time.Microsecond, 100 * time.Millisecond, time.Hour} {
 		h.Observe(d)
 	}
@@ -127,7 +127,7 @@ func TestWriteStatsReportCountAndLatencyPerMinute(t *testing.T) {
 // BenchmarkObserve measures how long it takes to record one sample in a node's latency metrics.
 func BenchmarkObserve(b *testing.B) {
 	// Each sample updates a histogram and the maximum of the last minute.
-	var h Durations
+	var h Histogram
 	var s Slowest
 	for b.Loop() {
 		h.Observe(300 * time.Microsecond)

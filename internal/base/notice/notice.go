@@ -40,10 +40,10 @@ func (b *Budget) Take(now time.Time) bool {
 	return true
 }
 
-// State decides when to log a lasting condition, such as a silent member. Its owner checks the
+// Condition decides when to log a lasting condition, such as a silent member. Its owner checks the
 // condition from time to time and calls Lasts or Ends. The zero value is a condition that has not
 // begun. It belongs to one goroutine.
-type State struct {
+type Condition struct {
 	logged    bool
 	lasted    time.Duration
 	nextLogAt time.Duration // duration of the condition at which it is logged again
@@ -52,7 +52,7 @@ type State struct {
 
 // Lasts records that the condition has lasted for d at now, and reports whether to log it. A
 // condition that comes and goes too often is logged later, if it still lasts then.
-func (s *State) Lasts(now time.Time, d time.Duration) bool {
+func (s *Condition) Lasts(now time.Time, d time.Duration) bool {
 	s.lasted = d
 	if s.logged && d < s.nextLogAt {
 		return false
@@ -74,14 +74,14 @@ func (s *State) Lasts(now time.Time, d time.Duration) bool {
 
 // Ends records that the condition is over. It reports whether to log the end, which is so only if
 // the beginning was logged.
-func (s *State) Ends() bool {
+func (s *Condition) Ends() bool {
 	logged := s.logged
 	s.logged, s.lasted = false, 0
 	return logged
 }
 
 // For returns the duration from the last call of Lasts, or 0 if the condition is over.
-func (s *State) For() time.Duration { return s.lasted }
+func (s *Condition) For() time.Duration { return s.lasted }
 
 // List sorts names, and joins up to most of them for a log line. It says how many it left out.
 func List(names []string, most int) string {

@@ -13,7 +13,7 @@ import (
 
 // play checks a State once a second for the given duration, and returns the times at which the
 // State asked for a log line.
-func play(s *State, from time.Time, lasts time.Duration) (told []time.Duration) {
+func play(s *Condition, from time.Time, lasts time.Duration) (told []time.Duration) {
 	for d := 2 * time.Second; d <= lasts; d += time.Second {
 		if s.Lasts(from.Add(d), d) {
 			told = append(told, d)
@@ -25,7 +25,7 @@ func play(s *State, from time.Time, lasts time.Duration) (told []time.Duration) 
 // A node logs a persistent problem at once, after a minute, after ten minutes and then hourly, and
 // logs the recovery once.
 func TestLastingStateIsLoggedAtGrowingIntervals(t *testing.T) {
-	var s State
+	var s Condition
 	if s.Ends() {
 		t.Error("what never began has ended")
 	}
@@ -49,7 +49,7 @@ func TestLastingStateIsLoggedAtGrowingIntervals(t *testing.T) {
 // When a problem keeps appearing and disappearing, a node logs the problem and its recovery only
 // about once a minute.
 func TestFlappingStateIsLoggedOncePerMinute(t *testing.T) {
-	var s State
+	var s Condition
 	start := time.Now()
 	begins, ends := 0, 0
 	for at := time.Duration(0); at < time.Hour; at += 5 * time.Second {

@@ -12,7 +12,7 @@ func TestTimeoutFollowsRecentSlowResponses(t *testing.T) {
 	// The timeout is four times the slowest recent response, kept between a minimum and a maximum.
 	synctest.Test(t, func(t *testing.T) {
 		const ms = time.Millisecond
-		p := NewPatience(200*ms, 2000*ms)
+		p := NewAdaptiveTimeout(200*ms, 2000*ms)
 		for i, step := range []struct{ after, answer, want time.Duration }{
 			{0, 0, 200 * ms},
 			{0, 50 * ms, 200 * ms},

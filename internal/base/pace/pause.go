@@ -6,22 +6,22 @@ import (
 	"time"
 )
 
-// Pause is an exponential backoff between attempts. It starts at Min and doubles up to Max. It has
+// Backoff is an exponential backoff between attempts. It starts at Min and doubles up to Max. It has
 // jitter, so that callers that began together do not retry in step. Set Min and Max before the
 // first use. It belongs to one goroutine.
-type Pause struct {
+type Backoff struct {
 	Min, Max time.Duration
 	last     time.Duration // the previous pause, without jitter; 0 before the first
 }
 
 // Next returns the next pause.
-func (p *Pause) Next() time.Duration {
+func (p *Backoff) Next() time.Duration {
 	p.last = min(max(2*p.last, p.Min), p.Max)
 	return Jitter(p.last)
 }
 
 // Reset makes the next pause start at Min again.
-func (p *Pause) Reset() { p.last = 0 }
+func (p *Backoff) Reset() { p.last = 0 }
 
 // Jitter returns a random duration between 3/4 of d and d, so that nodes that started together do
 // not ask in step.
@@ -32,19 +32,19 @@ const Retry = 2 * time.Millisecond
 
 // Retries returns the backoff of a call that is repeated until it succeeds. It starts at Retry and
 // grows, because thousands of calls may be retrying during a long outage.
-func Retries() Pause { return Pause{Min: Retry, Max: 50 * Retry} }
+func Retries() Backoff { return Backoff{Min: Retry, Max: 50 * Retry} }
 
 // Tick is the interval of a cell's heartbeats with default options. The process wakes up that often
 // anyway, so work that can wait for the next Tick costs less.
 const Tick = 50 * time.Millisecond
 
-// Together returns the time until the wall clock reaches the next multiple of every. Periodic tasks
+// UntilNextTick returns the time until the wall clock reaches the next multiple of every. Periodic tasks
 // that wait in this way run at the same moment, so an idle process wakes up once for all of them.
 // Wake-ups are expensive.
 //
 // A multiple that is very close is skipped: the caller's timer for it has fired slightly early by
 // the wall clock.
-func Together(every time.Duration) time.Duration {
+func UntilNextTick(every time.Duration) time.Duration {
 	wait := every - time.Duration(time.Now().UnixNano())%every
 	if wait < every/16 {
 		wait += every
@@ -52,9 +52,9 @@ func Together(every time.Duration) time.Duration {
 	return wait
 }
 
-// Earlier shortens wait so that it ends when the wall clock reaches a multiple of every (see
+// AlignToTick shortens wait so that it ends when the wall clock reaches a multiple of every (see
 // Together). A wait shorter than every is returned unchanged.
-func Earlier(wait, every time.Duration) time.Duration {
+func AlignToTick(wait, every time.Duration) time.Duration {
 	if wait < every {
 		return wait
 	}

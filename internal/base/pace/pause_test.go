@@ -10,7 +10,7 @@ import (
 // until it reaches a limit.
 func TestPauseDoublesUpToMaxWithJitter(t *testing.T) {
 	// Jitter shortens each wait by up to 25%. The second round checks that Reset returns to Min.
-	p := Pause{Min: 3 * time.Millisecond, Max: 20 * time.Millisecond}
+	p := Backoff{Min: 3 * time.Millisecond, Max: 20 * time.Millisecond}
 	for round := range 2 {
 		for i, full := range []time.Duration{3, 6, 12, 20, 20} {
 			full *= time.Millisecond
@@ -31,11 +31,11 @@ func TestTogetherAlignsPeriodicTimers(t *testing.T) {
 			time.Sleep(from)
 			for _, every := range []time.Duration{50 * time.Millisecond, 200 * time.Millisecond, time.Second} {
 				for range 3 {
-					wait := Together(every)
+					wait := UntilNextTick(every)
 					if wait < every/16 || wait > every+every/16 {
 						t.Fatalf("waits %v for what comes every %v", wait, every)
 					}
-					time.Sleep(Earlier(wait+every+every/3, every))
+					time.Sleep(AlignToTick(wait+every+every/3, every))
 					if off := time.Since(began) % every; off != 0 {
 						t.Fatalf("%v beside the others", off)
 					}

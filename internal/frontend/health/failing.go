@@ -83,7 +83,7 @@ func keepsFailing(terms []failedTerm) bool {
 }
 
 func (s *survey) describeFailingLeader(last failedTerm) Finding {
-	election := Plain(last.path)
+	election := Escape(last.path)
 	if last.path == "" || s.view.HideNames {
 		election, last.path = "an election whose name is hidden", ""
 	}
@@ -91,8 +91,8 @@ func (s *survey) describeFailingLeader(last failedTerm) Finding {
 		Kind:   Application,
 		Advice: !last.watched || last.Lasted > workingTerm,
 		Text: fmt.Sprintf("%s keeps failing: its leader function has failed at least %d times in a row, the last time on %s after %s",
-			election, monitor.FailedTermsKept, Plain(last.member), Brief(last.Lasted)),
-		Cure: `look for "stepping down" and "leader makes no progress" in the log of ` + Plain(last.member) +
+			election, monitor.FailedTermsKept, Escape(last.member), FormatBriefDuration(last.Lasted)),
+		Cure: `look for "stepping down" and "leader makes no progress" in the log of ` + Escape(last.member) +
 			", and fix that error or roll back. The cell itself does not need a repair for this",
 
 		election: last.path,

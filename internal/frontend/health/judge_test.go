@@ -48,7 +48,7 @@ func TestReportIsPrintableForAnyResponses(t *testing.T) {
 			}
 			answers = append(answers, a)
 		}
-		r := Judge(answers, View{Now: now, Self: name(), Checks: map[string]error{name(): chubby.ErrCorrupt}})
+		r := Evaluate(answers, View{Now: now, Self: name(), Checks: map[string]error{name(): chubby.ErrCorrupt}})
 		text := r.Text() + r.Advice()
 		if strings.ContainsFunc(text, func(r rune) bool { return r != '\n' && !unicode.IsPrint(r) }) {
 			t.Fatalf("seed %d: it has what is not to be shown:\n%q\n%+v", seed, text, answers)
@@ -64,12 +64,12 @@ func TestReportIgnoresOrderAndDuplicates(t *testing.T) {
 	f := healthy(5)
 	f.lose(refused, time.Minute, 3)
 	f.status(1).Release = "v0.2.0"
-	want := Judge(f.answers, f.view).Text()
+	want := Evaluate(f.answers, f.view).Text()
 	rnd := rand.New(rand.NewPCG(1, 0))
 	for range 100 {
 		again := append(slices.Clone(f.answers), f.answers[rnd.IntN(3)])
 		rnd.Shuffle(len(again), func(i, j int) { again[i], again[j] = again[j], again[i] })
-		if got := Judge(again, f.view).Text(); got != want {
+		if got := Evaluate(again, f.view).Text(); got != want {
 			t.Fatalf("got\n%s\nwant\n%s", got, want)
 		}
 	}
@@ -81,7 +81,7 @@ func TestDownMemberWithOtherAddressCountsOnce(t *testing.T) {
 	f := healthy(3)
 	f.lose(refused, time.Minute, 2)
 	f.answers[2].Addr = "10.0.0.3:8900"
-	r := Judge(f.answers, f.view)
+	r := Evaluate(f.answers, f.view)
 	if len(r.Findings) != 1 || r.Findings[0].Kind != Silent {
 		t.Errorf("%+v", r.Findings)
 	}
@@ -93,7 +93,7 @@ func TestReportIgnoresDeposedLeader(t *testing.T) {
 	f := healthy(3)
 	cut := f.status(2)
 	cut.Role, cut.LeaderID, cut.Term = chubby.RoleLeader, "web-2", 6
-	for _, m := range Judge(f.answers, f.view).Members {
+	for _, m := range Evaluate(f.answers, f.view).Members {
 		if m.Leader != (m.ID == "web-0") {
 			t.Errorf("%s leads: %v", m.ID, m.Leader)
 		}
@@ -103,7 +103,7 @@ func TestReportIgnoresDeposedLeader(t *testing.T) {
 // On a new node that does not know the other members yet, the health report says that its view is
 // partial.
 func TestNewMemberReportsPartialView(t *testing.T) {
-	r := Judge([]chubby.Probed{{Addr: "web-2:8900", Status: chubby.Status{
+	r := Evaluate([]chubby.Probed{{Addr: "web-2:8900", Status: chubby.Status{
 		ID: "web-2", Cell: "orders", CellID: "c0ffee", Role: chubby.RoleNonvoter, LeaderID: "web-0", Term: 7,
 	}}}, View{Self: "web-2", Now: now})
 	// A healthy report could lead an operator to replace the next machine too early.
@@ -116,7 +116,7 @@ func TestNewMemberReportsPartialView(t *testing.T) {
 func TestQuotedWordsSurviveBash(t *testing.T) {
 	words := []string{"web-2", "", "a b", "it's", `\`, "$HOME", "*", "\u202e", "a\nb", "é", "\xff1", "~", "#x", "a=b", "-r"}
 	line := Quote(words...)
-	if Plain(line) != line {
+	if Escape(line) != line {
 		t.Errorf("%q is not to be shown", line)
 	}
 	sh, err := exec.LookPath("bash")
@@ -142,7 +142,7 @@ func TestFormatsDurationsSizesAndNames(t *testing.T) {
 			t.Errorf("got %q, want %q", test.got, test.want)
 		}
 	}
-	if got := fmt.Sprint(Plain("a\x1b[31m\nb\xff é")); got != `a\x1b[31m\nb\xff é` {
+	if got := fmt.Sprint(Escape("a\x1b[31m\nb\xff é")); got != `a\x1b[31m\nb\xff é` {
 		t.Errorf("got %s", got)
 	}
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// Past describes an event in one line that is safe to show.
-func Past(e chubby.PastEvent) string {
-	who, before, path := Plain(e.Who), Plain(e.Before), Plain(e.Path)
+// FormatEvent describes an event in one line that is safe to show.
+func FormatEvent(e chubby.PastEvent) string {
+	who, before, path := Escape(e.Who), Escape(e.Before), Escape(e.Path)
 	if who == "" {
 		who = "an unnamed client"
 	}
@@ -23,20 +23,20 @@ func Past(e chubby.PastEvent) string {
 			text += " after " + before
 		}
 		if e.Lasted >= 10*time.Millisecond {
-			text += "; there was none for " + Brief(e.Lasted)
+			text += "; there was none for " + FormatBriefDuration(e.Lasted)
 		}
 	case chubby.PastNoLeader:
 		text = "there was no Raft leader for "
 		if e.Open {
 			text = "there has been no Raft leader for "
 		}
-		text += Brief(e.Lasted)
+		text += FormatBriefDuration(e.Lasted)
 	case chubby.PastSilent:
 		text = who + " was unreachable for "
 		if e.Open {
 			text = who + " has been unreachable for "
 		}
-		text += Brief(e.Lasted)
+		text += FormatBriefDuration(e.Lasted)
 	case chubby.PastElected:
 		text = path + ": " + who + " leads"
 		if before != "" {
@@ -54,7 +54,7 @@ func Past(e chubby.PastEvent) string {
 			text += " and " + countWithNoun(e.Locks-1, "more lock", "more locks")
 		}
 	default: // a kind of event from a newer release
-		text = strings.TrimSpace(Plain(string(e.Kind)) + " " + who + " " + path)
+		text = strings.TrimSpace(Escape(string(e.Kind)) + " " + who + " " + path)
 	}
 	if e.More > 0 {
 		text += fmt.Sprintf("; and %d more like this", e.More)
@@ -62,8 +62,8 @@ func Past(e chubby.PastEvent) string {
 	return text
 }
 
-// Brief formats a duration for people: 1.2s, 9s, 3m20s, 5d4h.
-func Brief(d time.Duration) string {
+// FormatBriefDuration formats a duration for people: 1.2s, 9s, 3m20s, 5d4h.
+func FormatBriefDuration(d time.Duration) string {
 	if d >= time.Second && d < 10*time.Second && d%time.Second >= 100*time.Millisecond {
 		return fmt.Sprintf("%.1fs", d.Truncate(100*time.Millisecond).Seconds())
 	}
@@ -97,7 +97,7 @@ func StandBy(n int) string {
 func Holder(l *chubby.HeldLock) string {
 	var names []string
 	for _, h := range l.Holders {
-		name := Plain(h.Name)
+		name := Escape(h.Name)
 		if name == "" {
 			name = fmt.Sprint("session ", uint64(h.Session))
 		}

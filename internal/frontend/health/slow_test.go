@@ -32,7 +32,7 @@ func TestSlowResponsesAreBlamedOnTheirCause(t *testing.T) {
 		f := healthy(3)
 		f.status(0).Slow = remote
 		c.change(f)
-		r := Judge(f.answers, f.view)
+		r := Evaluate(f.answers, f.view)
 		if got := r.Findings[0]; r.State != c.state || !strings.Contains(got.Text, c.text) || !strings.Contains(got.Cure, c.cure) {
 			t.Errorf("%s: %s, %+v", c.name, r.State, r.Findings)
 		}

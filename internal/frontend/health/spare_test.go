@@ -17,7 +17,7 @@ func TestReportUsesRaftLeadersCountOfTolerableFailures(t *testing.T) {
 		f := healthy(3)
 		f.status(0).Tolerated = tolerated
 		f.answers[2] = chubby.Probed{Addr: f.answers[2].Addr, Err: syscall.ECONNREFUSED}
-		if got := Judge(f.answers, f.view).Summary; !strings.HasSuffix(got, ", "+want) {
+		if got := Evaluate(f.answers, f.view).Summary; !strings.HasSuffix(got, ", "+want) {
 			t.Errorf("with Tolerated %d the summary is %q, want %q at its end", tolerated, got, want)
 		}
 	}
@@ -29,7 +29,7 @@ func TestReportCountsJustCrashedRaftLeaderAsFailed(t *testing.T) {
 	f := healthy(3)
 	// The followers have not noticed the crash yet.
 	f.answers[0] = chubby.Probed{Addr: f.answers[0].Addr, Err: syscall.ECONNREFUSED}
-	if got := Judge(f.answers, f.view).Summary; strings.HasSuffix(got, ", one may fail") {
+	if got := Evaluate(f.answers, f.view).Summary; strings.HasSuffix(got, ", one may fail") {
 		t.Errorf("the summary is %q", got)
 	}
 }
@@ -41,7 +41,7 @@ func TestReportShowsWitnessErrorImmediately(t *testing.T) {
 	for i := range 2 {
 		f.status(i).Witness.Trouble = "not a directory"
 	}
-	if got := fmt.Sprint(Judge(f.answers, f.view).detailLines); !strings.Contains(got, "does not answer: not a directory") {
+	if got := fmt.Sprint(Evaluate(f.answers, f.view).detailLines); !strings.Contains(got, "does not answer: not a directory") {
 		t.Errorf("the lines are %s", got)
 	}
 }

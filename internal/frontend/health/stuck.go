@@ -40,7 +40,7 @@ func (s *survey) describeStuckLeader(name string, l chubby.StoppingLeader, atLea
 	if s.view.HideNames {
 		l.Path = ""
 	}
-	name, election := Plain(name), Plain(l.Path)
+	name, election := Escape(name), Escape(l.Path)
 	if l.Path == "" {
 		election = "an election whose name is hidden"
 	}

@@ -9,9 +9,9 @@ import (
 	"unicode/utf8"
 )
 
-// Plain makes untrusted text safe to show on a terminal or a page. It escapes, as in a Go string,
+// Escape makes untrusted text safe to show on a terminal or a page. It escapes, as in a Go string,
 // characters that would move the cursor, change colours, break the line or reverse the text.
-func Plain(s string) string {
+func Escape(s string) string {
 	harmless := func(r rune) bool { return r != utf8.RuneError && unicode.IsPrint(r) }
 	if strings.IndexFunc(s, func(r rune) bool { return !harmless(r) }) < 0 {
 		return s
@@ -41,7 +41,7 @@ func Quote(words ...string) string {
 		switch {
 		case w != "" && strings.IndexFunc(w, isShellSpecial) < 0:
 			b.WriteString(w)
-		case Plain(w) == w:
+		case Escape(w) == w:
 			b.WriteString("'" + strings.ReplaceAll(w, "'", `'\''`) + "'")
 		default:
 			b.WriteString("$'")
@@ -143,7 +143,7 @@ func joinNames(names []string) string {
 		default:
 			b.WriteString(", ")
 		}
-		b.WriteString(Plain(name))
+		b.WriteString(Escape(name))
 	}
 	return b.String()
 }

@@ -68,9 +68,9 @@ func listOf(f storage.Founding) (l list) {
 	return l
 }
 
-func (s seat) answer(i int) Heard {
+func (s seat) answer(i int) PollResult {
 	if s.disk == 0 {
-		return Heard{Err: errors.New("silent")}
+		return PollResult{Err: errors.New("silent")}
 	}
 	a := leadership.FoundAnswer{Cell: "c", ID: names[i], Server: server(i, s.disk), Peers: names[:], Confirms: true}
 	f := s.saved.founding()
@@ -84,10 +84,10 @@ func (s seat) answer(i int) Heard {
 	if s.does == bound || s.does == runs {
 		a.Founded = &f
 	}
-	return Heard{FoundAnswer: a}
+	return PollResult{FoundAnswer: a}
 }
 
-// judged caches the results of Seeker.Judge, which is deterministic.
+// judged caches the results of Planner.Judge, which is deterministic.
 var judged = make(map[[5]seat]Step)
 
 // judge returns the next step of node i, as decided by the real bootstrap rules.
@@ -95,15 +95,15 @@ func (w *world) judge(i int) Step {
 	key := [5]seat{w.at[i], w.heard[i][0], w.heard[i][1], w.heard[i][2], {disk: uint8(i)}}
 	step, ok := judged[key]
 	if !ok {
-		s := Seeker{
+		s := Planner{
 			Cell: "c", ID: names[i], Server: server(i, w.at[i].disk), Peers: map[string]string{"a": "a:1", "b": "b:1", "c": "c:1"},
 			List: w.at[i].saved.founding(), Bound: w.at[i].does == bound,
 		}
-		round := make(map[string]Heard)
+		round := make(map[string]PollResult)
 		for j, h := range w.heard[i] {
 			round[names[j]+":1"] = h.answer(j)
 		}
-		step = s.Judge(round, 1)
+		step = s.NextStep(round, 1)
 		judged[key] = step
 	}
 	return step

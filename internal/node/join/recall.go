@@ -38,7 +38,7 @@ func (c *Config) recallPrefix() string {
 // recallLostVoters calls the addresses of voters that the cell has lost, for as long as the name
 // may lack this node. The cell leader knows which voters are lost. A node without a leader calls
 // all.
-func (r *Registrar) recallLostVoters() {
+func (r *Joiner) recallLostVoters() {
 	life, heartbeat := r.config.Life, r.config.HeartbeatTimeout
 	voted := make(map[raft.ServerAddress]bool) // the addresses at which this process has seen a voter
 	for began := time.Now(); time.Since(began) < maxNameAge; {
@@ -51,7 +51,7 @@ func (r *Registrar) recallLostVoters() {
 				voted[s.Address] = true
 			}
 		}
-		next := time.Now().Add(pace.Together(heartbeat))
+		next := time.Now().Add(pace.UntilNextTick(heartbeat))
 		if r.cell.Leads() || min(time.Since(r.cell.lastContact()), time.Since(began)) >= 2*heartbeat {
 			ctx, cancel := context.WithTimeout(life.Life(), 2*heartbeat)
 			question := []byte(r.config.recallPrefix() + r.advertisedAddr())
@@ -71,7 +71,7 @@ func (r *Registrar) recallLostVoters() {
 }
 
 // noteRecall remembers the address of a member that has called this node, which is in no cell yet.
-func (r *Registrar) noteRecall(from transport.PeerInfo, question []byte) {
+func (r *Joiner) noteRecall(from transport.PeerInfo, question []byte) {
 	addr, ok := strings.CutPrefix(string(question), r.config.recallPrefix())
 	if ok && from.ID != "" && !r.cell.isRunning() && rule.CheckAddr(addr) == nil {
 		r.mu.Lock()
@@ -82,7 +82,7 @@ func (r *Registrar) noteRecall(from transport.PeerInfo, question []byte) {
 
 // founderWait returns how long after its start a node takes no step to found a cell. Addresses
 // that stand in Join itself come from no cache.
-func (r *Registrar) founderWait(s Seeker) time.Duration {
+func (r *Joiner) founderWait(s Planner) time.Duration {
 	resolved := slices.ContainsFunc(s.Join, func(addr string) bool { return !slices.Contains(r.config.Join, addr) })
 	if !r.config.Diskless || !resolved {
 		return 0

@@ -31,9 +31,9 @@ type testNetwork struct {
 	lookups int
 }
 
-// node is a Registrar together with fakes of its disk, network and cell.
+// node is a Joiner together with fakes of its disk, network and cell.
 type node struct {
-	*Registrar
+	*Joiner
 	town *testNetwork
 	addr string
 
@@ -72,7 +72,7 @@ func (w *testNetwork) open(t *testing.T, c Config) *node {
 		defer n.mu.Unlock()
 		n.left = true
 	}
-	n.Registrar = New(c)
+	n.Joiner = New(c)
 	n.disk, n.net, n.cell = n, n, n
 	n.resolver = &resolver{names: c.Join, retention: max(c.MajorityTimeout, addrValidFor), life: c.Life, resolve: n.Resolve}
 	w.mu.Lock()
@@ -269,7 +269,7 @@ func TestNoBootstrapWhileDNSFails(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		if why := n.Obstacle(); n.isRunning() || why == nil || !strings.Contains(why.Error(), "misbehaving") {
+		if why := n.NotJoinedReason(); n.isRunning() || why == nil || !strings.Contains(why.Error(), "misbehaving") {
 			t.Errorf("it runs: %v, and waits because of %v", n.isRunning(), why)
 		}
 		w.mu.Lock()
@@ -277,7 +277,7 @@ func TestNoBootstrapWhileDNSFails(t *testing.T) {
 		w.mu.Unlock()
 		time.Sleep(10 * time.Second)
 		if !n.isRunning() {
-			t.Errorf("it still waits: %v", n.Obstacle())
+			t.Errorf("it still waits: %v", n.NotJoinedReason())
 		}
 	})
 }
@@ -297,10 +297,10 @@ func TestPeersBootstrapOneCellWhenAllAreUp(t *testing.T) {
 			nodes = append(nodes, n)
 			time.Sleep(10 * time.Second)
 			if n.isRunning() != (i == 2) {
-				t.Errorf("%s runs: %v, when %d nodes are up: %v", id, n.isRunning(), i+1, n.Obstacle())
+				t.Errorf("%s runs: %v, when %d nodes are up: %v", id, n.isRunning(), i+1, n.NotJoinedReason())
 			}
 		}
-		if err := nodes[0].Obstacle(); err != nil {
+		if err := nodes[0].NotJoinedReason(); err != nil {
 			t.Errorf("still in the way: %v", err)
 		}
 		for _, n := range nodes {
@@ -331,7 +331,7 @@ func TestJoinRefusesTwoCells(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		err := n.Obstacle()
+		err := n.NotJoinedReason()
 		if n.isRunning() || !errors.Is(err, fault.ErrWrongCell) {
 			t.Fatalf("runs: %v, in its way: %v", n.isRunning(), err)
 		}
@@ -343,7 +343,7 @@ func TestJoinRefusesTwoCells(t *testing.T) {
 		w.leave("b:1")
 		time.Sleep(2 * IntervalMax)
 		if n.CellID() != w.at("a:1").CellID() {
-			t.Errorf("it is in cell %x, in its way: %v", n.CellID(), n.Obstacle())
+			t.Errorf("it is in cell %x, in its way: %v", n.CellID(), n.NotJoinedReason())
 		}
 	})
 }
@@ -366,7 +366,7 @@ func TestNodeWithNewDiskAsksForAdmission(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		// The Raft leader makes the node wait, so the node must report the leader's reason.
-		if err := n.Obstacle(); err == nil || !strings.Contains(err.Error(), "4 of 5 minutes") || n.isRunning() {
+		if err := n.NotJoinedReason(); err == nil || !strings.Contains(err.Error(), "4 of 5 minutes") || n.isRunning() {
 			t.Errorf("%v, runs: %v", err, n.isRunning())
 		}
 		if ops := a.ops(); len(ops) == 0 || ops[0] != wire.MemberAdd {
@@ -473,7 +473,7 @@ func TestMemberRefusesRaftTrafficFromNonMembers(t *testing.T) {
 			}
 		}
 		for candidate, want := range map[raft.ServerID]raft.ServerID{"n.x": "n.x", "z.x": "a.x"} {
-			if got := n.Vouch(candidate); got != want {
+			if got := n.CandidateAlias(candidate); got != want {
 				t.Errorf("%s counts as %s, want %s", candidate, got, want)
 			}
 		}

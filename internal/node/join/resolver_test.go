@@ -103,8 +103,8 @@ func TestNodesWithoutExpectDoNoDNSLookups(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Minute)
-		if n := w.at("a:1"); w.lookups != 0 || n.Registrar.mu.discoveredAddr != "" || !n.isRunning() {
-			t.Errorf("%d lookups, address %q, runs: %v", w.lookups, n.Registrar.mu.discoveredAddr, n.isRunning())
+		if n := w.at("a:1"); w.lookups != 0 || n.Joiner.mu.discoveredAddr != "" || !n.isRunning() {
+			t.Errorf("%d lookups, address %q, runs: %v", w.lookups, n.Joiner.mu.discoveredAddr, n.isRunning())
 		}
 	})
 }

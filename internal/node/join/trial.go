@@ -67,12 +67,12 @@ func (t *trial) skipIfFirstStart(cellEpoch, nowEpoch uint64) {
 }
 
 // Trial returns the remaining time of this process's trial, or 0 if it has ended or there is none.
-func (r *Registrar) Trial() time.Duration { return r.trial.remaining() }
+func (r *Joiner) Trial() time.Duration { return r.trial.remaining() }
 
 // HurryVote is called repeatedly by a caller that has waited for this node's vote since began, and
 // gives up at deadline. It ends the trial early, at the last moment that leaves enough time to get
 // the vote. A caller that allows too little time for any vote is only polling, and ends no trial.
-func (r *Registrar) HurryVote(began, deadline time.Time) {
+func (r *Joiner) HurryVote(began, deadline time.Time) {
 	heartbeat := r.config.HeartbeatTimeout
 	if deadline.Sub(began) >= minPromotionHeartbeats*heartbeat &&
 		time.Until(deadline) <= promotionHeartbeats*heartbeat {

@@ -18,7 +18,7 @@ const founderProbeInterval = 250 * time.Millisecond
 //
 // The node takes no step because of these answers. Every step still follows from a full round, and
 // the argument in doc.go allows any delay between two rounds.
-func (r *Registrar) awaitFounders(addrs []string, lastRound map[string]Heard) {
+func (r *Joiner) awaitFounders(addrs []string, lastRound map[string]PollResult) {
 	life := r.config.Life
 	for end := time.Now().Add(pace.Jitter(IntervalMax)); time.Now().Before(end); {
 		if life.Pause(life.Life(), pace.Jitter(founderProbeInterval)) != nil {
@@ -34,8 +34,8 @@ func (r *Registrar) awaitFounders(addrs []string, lastRound map[string]Heard) {
 // CellFull returns the refusal of a full cell, if that is why this node is no member yet, and nil
 // otherwise. The result has the text of the refusal alone, and also matches waitErr, the error with
 // which a caller gave up waiting.
-func (r *Registrar) CellFull(waitErr error) error {
-	if refusal := r.Obstacle(); leadership.IsCellFull(refusal) {
+func (r *Joiner) CellFull(waitErr error) error {
+	if refusal := r.NotJoinedReason(); leadership.IsCellFull(refusal) {
 		return cellFullError{refusal, waitErr}
 	}
 	return nil

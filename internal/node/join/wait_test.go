@@ -11,15 +11,15 @@ import (
 // and the eighth waits to join them.
 func TestEighthNodeWaitsForOtherSevenToBootstrap(t *testing.T) {
 	// A cell has at most seven voters.
-	round := map[string]Heard{"z:1": silence}
+	round := map[string]PollResult{"z:1": silence}
 	addrs := []string{"z:1"}
 	for _, id := range "abcdefgh" {
 		addr := string(id) + ":1"
 		round[addr], addrs = expects(string(id)+".x", nil), append(addrs, addr)
 	}
 	for id, want := range map[string][]string{"a": nil, "g": nil, "h": addrs[1:8]} {
-		s := Seeker{Cell: "c", ID: id, Server: round[id+":1"].Server, Join: addrs, Expect: 3}
-		if got := s.Judge(round, 7); got.Do != Wait || !slices.Equal(got.Addrs, want) {
+		s := Planner{Cell: "c", ID: id, Server: round[id+":1"].Server, Join: addrs, Expect: 3}
+		if got := s.NextStep(round, 7); got.Do != Wait || !slices.Equal(got.Addrs, want) {
 			t.Errorf("%s: got %+v, want to wait with the addresses %v", id, got, want)
 		}
 	}
@@ -47,7 +47,7 @@ func TestWaitForBootstrapEndsWhenPeerHasLeaderOrIsGone(t *testing.T) {
 				_, h := waiter.pollAddr(founder.addr, nil)
 				c.change(&w, founder)
 				began := time.Now()
-				waiter.awaitFounders([]string{founder.addr}, map[string]Heard{founder.addr: h})
+				waiter.awaitFounders([]string{founder.addr}, map[string]PollResult{founder.addr: h})
 				if got := time.Since(began); got < c.least || got > c.most {
 					t.Errorf("returned after %v, want %v to %v", got, c.least, c.most)
 				}

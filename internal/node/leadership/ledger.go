@@ -14,9 +14,9 @@ import (
 // After a longer time without a leader, leases are full.
 const ledgerMemory = 15 * time.Second
 
-// Ledger is what a node remembers from one term to the next, so that an election renews no lease.
+// LeaseHistory is what a node remembers from one term to the next, so that an election renews no lease.
 // It is only in memory. The zero value is empty. It is safe for concurrent use.
-type Ledger struct {
+type LeaseHistory struct {
 	mu        sync.Mutex
 	newest    uint64               // the last term that NoteTerm was told
 	previous  uint64               // the term of the applied entry before the first one of newest
@@ -26,7 +26,7 @@ type Ledger struct {
 
 // NoteTerm is called before the first entry of a term is applied. previous is the term of the last
 // entry that the state includes.
-func (l *Ledger) NoteTerm(previous, term uint64) {
+func (l *LeaseHistory) NoteTerm(previous, term uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.previous, l.newest = previous, term
@@ -34,7 +34,7 @@ func (l *Ledger) NoteTerm(previous, term uint64) {
 
 // beginTally records that s counts from now on. It returns the term before that of s, or 0 if that
 // is not known, and that term's tracker if this node has led it.
-func (l *Ledger) beginTally(s *leaseTracker) (previous uint64, own *leaseTracker) {
+func (l *LeaseHistory) beginTally(s *leaseTracker) (previous uint64, own *leaseTracker) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.newest == s.term.number {
@@ -48,7 +48,7 @@ func (l *Ledger) beginTally(s *leaseTracker) (previous uint64, own *leaseTracker
 }
 
 // dropTally frees the memory of a tracker that no successor needs any more.
-func (l *Ledger) dropTally(s *leaseTracker) {
+func (l *LeaseHistory) dropTally(s *leaseTracker) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.led == s {
@@ -58,7 +58,7 @@ func (l *Ledger) dropTally(s *leaseTracker) {
 
 // AnswerTally closes the term that question names and returns its tally, or nothing if this node
 // has not led that term lately.
-func (l *Ledger) AnswerTally(ctx context.Context, question []byte) ([]byte, error) {
+func (l *LeaseHistory) AnswerTally(ctx context.Context, question []byte) ([]byte, error) {
 	if len(question) != 8 {
 		return nil, wire.ErrMessage
 	}
@@ -77,7 +77,7 @@ func (l *Ledger) AnswerTally(ctx context.Context, question []byte) ([]byte, erro
 }
 
 // AnswerEvicted records the session that a leader's message names as evicted.
-func (l *Ledger) AnswerEvicted(message []byte) ([]byte, error) {
+func (l *LeaseHistory) AnswerEvicted(message []byte) ([]byte, error) {
 	if len(message) != 8 {
 		return nil, wire.ErrMessage
 	}
@@ -85,7 +85,7 @@ func (l *Ledger) AnswerEvicted(message []byte) ([]byte, error) {
 	return nil, nil
 }
 
-func (l *Ledger) noteEviction(session uint64) {
+func (l *LeaseHistory) noteEviction(session uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.evictedAt == nil {
@@ -96,7 +96,7 @@ func (l *Ledger) noteEviction(session uint64) {
 }
 
 // recentEvictions returns the sessions that a leader was evicting lately.
-func (l *Ledger) recentEvictions() (sessions []uint64) {
+func (l *LeaseHistory) recentEvictions() (sessions []uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for id, at := range l.evictedAt {

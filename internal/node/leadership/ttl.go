@@ -71,7 +71,7 @@ func followUpCommand(root *state.State, passed *command.Command) *command.Comman
 func (t *Term) runCellClock() {
 	n := t.node
 	c := newCellClock(n.Root(), n.Clock.Mono())
-	pause := time.NewTicker(pace.Together(ttlCheckInterval))
+	pause := time.NewTicker(pace.UntilNextTick(ttlCheckInterval))
 	defer pause.Stop()
 	for {
 		root := n.Root() // Read the root before the clock, so that all its files existed at that time.
@@ -85,7 +85,7 @@ func (t *Term) runCellClock() {
 		}
 		select {
 		case <-pause.C:
-			pause.Reset(pace.Together(ttlCheckInterval))
+			pause.Reset(pace.UntilNextTick(ttlCheckInterval))
 		case <-t.ctx.Done():
 			return
 		}

@@ -144,7 +144,7 @@ func (n *Node) memberCallHandler(k wire.Kind) func(context.Context, transport.Pe
 // checkMember returns an error unless the peer is a member of the cell.
 func (n *Node) checkMember(from transport.PeerInfo) error {
 	if n.raft.Load() == nil {
-		return transport.ErrNotFounded
+		return transport.ErrNotBootstrapped
 	}
 	if _, ok := leadership.FindServer(n.Configuration(), from.Server); !ok {
 		return fmt.Errorf("%w: %q is no member of the cell", fault.ErrPermission, from.Server)
@@ -175,7 +175,7 @@ func (n *Node) answerAsk(ctx context.Context, from transport.PeerInfo, b []byte)
 		return nil, fmt.Errorf("%w: %s belongs to cell %q, not %q; check Options.Cell and Join",
 			fault.ErrWrongCell, n.opts.ID, n.opts.Cell, q.Name)
 	case n.raft.Load() == nil:
-		return nil, transport.ErrNotFounded
+		return nil, transport.ErrNotBootstrapped
 	}
 	q.Vote = false // a new node joins as a nonvoter, and asks for its vote later
 	a, err := n.askLeaderOnce(ctx, n.proposer.route(), &q)

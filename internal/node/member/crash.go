@@ -72,7 +72,7 @@ func (n *Node) ReportCrash(ctx context.Context, crash wire.Crash) error {
 	if len(crash.Sessions) == 0 {
 		return nil
 	}
-	pause := pace.Pause{Min: pace.Retry, Max: crashPauseMax}
+	pause := pace.Backoff{Min: pace.Retry, Max: crashPauseMax}
 	for {
 		to := n.proposer.route()
 		err := n.sendCrashReport(ctx, to, crash)
@@ -169,7 +169,7 @@ func (n *Node) answerCrash(ctx context.Context, from transport.PeerInfo, questio
 func (n *Node) RemoveCrashed(ctx context.Context, server raft.ServerID) error {
 	ctx, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
-	pause := pace.Pause{Min: n.opts.HeartbeatTimeout, Max: crashPauseMax}
+	pause := pace.Backoff{Min: n.opts.HeartbeatTimeout, Max: crashPauseMax}
 	for {
 		if _, member := leadership.FindServer(n.Configuration(), server); !member {
 			return nil

@@ -75,12 +75,12 @@ func (s *diskSpace) run() {
 	if s.free == nil {
 		return
 	}
-	tick := time.NewTicker(pace.Together(spaceCheckInterval))
+	tick := time.NewTicker(pace.UntilNextTick(spaceCheckInterval))
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
-			tick.Reset(pace.Together(spaceCheckInterval))
+			tick.Reset(pace.UntilNextTick(spaceCheckInterval))
 		case <-s.node.Life().Done():
 			return
 		}

@@ -45,10 +45,10 @@ func (n *Node) lastExecutedIndex() uint64 {
 	return 0
 }
 
-// Overwritten stops the node for good, because the cell leader lacks an entry that the node has
+// StopOnOverwrite stops the node for good, because the cell leader lacks an entry that the node has
 // executed. The node's state is not the cell's any more, and its locks may have other holders.
 // Its directory keeps the entry, for Recover.
-func (n *Node) Overwritten(index uint64) {
+func (n *Node) StopOnOverwrite(index uint64) {
 	why := fmt.Sprintf("the cell has lost log entry %d, which this node has executed: "+
 		"the directory of another member was probably set back to an older copy", index)
 	if err := n.store.Lose(why); err != nil {

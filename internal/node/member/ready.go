@@ -24,7 +24,7 @@ type approval struct {
 	unclaimed atomic.Bool // ClaimApproval has never succeeded
 }
 
-// VoteSeeker tells whether this node still waits for its own vote. join.Registrar implements it.
+// VoteSeeker tells whether this node still waits for its own vote. join.Joiner implements it.
 type VoteSeeker interface{ WantsVote() bool }
 
 // SeekApproval marks this node as a new member. It asks for the approval in the background, because

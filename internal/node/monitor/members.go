@@ -21,15 +21,15 @@ const logSilenceAfter = 2 * time.Second
 type memberLogger struct {
 	*Monitor
 	lastMembers []raft.Server // the members at the previous check
-	silenceLogs map[raft.ServerID]*notice.State
+	silenceLogs map[raft.ServerID]*notice.Condition
 	freshNodes  map[string]*freshNode // by node ID
 }
 
 // freshNode is a node with an empty disk that asks to replace the member with the same ID.
 type freshNode struct {
-	firstSeen, lastSeen time.Time    // when the node was first and last seen waiting
-	waitLog             notice.State // limits the log lines that say that the node waits
-	replacedBy          string       // the cause of the replacement; "" while the old disk is a member
+	firstSeen, lastSeen time.Time        // when the node was first and last seen waiting
+	waitLog             notice.Condition // limits the log lines that say that the node waits
+	replacedBy          string           // the cause of the replacement; "" while the old disk is a member
 }
 
 func (w *memberLogger) checkMembers() {
@@ -43,7 +43,7 @@ func (w *memberLogger) checkMembers() {
 	}
 	w.Writes.Add(0, 0)
 	if w.freshNodes == nil {
-		w.silenceLogs, w.freshNodes = make(map[raft.ServerID]*notice.State), make(map[string]*freshNode)
+		w.silenceLogs, w.freshNodes = make(map[raft.ServerID]*notice.Condition), make(map[string]*freshNode)
 	}
 	now, tolerated := time.Now(), w.node.Tolerated()
 	if before != nil {
@@ -73,7 +73,7 @@ func (w *memberLogger) forgetAllBut(keep []raft.Server) {
 // logSilence logs when a member falls silent or answers again. d is the time since its last answer.
 func (w *memberLogger) logSilence(server raft.ServerID, now time.Time, d time.Duration, tolerated int) {
 	if w.silenceLogs[server] == nil {
-		w.silenceLogs[server] = new(notice.State)
+		w.silenceLogs[server] = new(notice.Condition)
 	}
 	state, id := w.silenceLogs[server], transport.NodeID(server)
 	if d < max(logSilenceAfter, w.transport.Silence()) {

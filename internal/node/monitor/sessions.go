@@ -77,7 +77,7 @@ func (m *Monitor) logExpired(b *member.Batch, i int) {
 		return
 	}
 	name := cmp.Or(v.Name, fmt.Sprintf("%s, session %d", v.Principal, v.ID))
-	message, attrs := "session expired", []any{"name", name, "silent", roundForLog(leadership.Silence(v.Lease))}
+	message, attrs := "session expired", []any{"name", name, "silent", roundForLog(leadership.ExpiryTimeout(v.Lease))}
 	if b.Events[i].Crashed {
 		message, attrs = "session ended with its process", []any{"name", name}
 	}

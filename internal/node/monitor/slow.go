@@ -64,7 +64,7 @@ type slowWatcher struct {
 	writes    uint64        // how many writes the disk had made at the last check
 	writing   time.Duration // and how long they had taken
 	since     time.Time     // when answers became slow
-	log       notice.State
+	log       notice.Condition
 }
 
 // Slowness returns what the last check has found.

@@ -72,8 +72,8 @@ type witnessLogger struct {
 	*Monitor
 	lastWitness     raft.ServerID // the most recent witness that had a vote
 	checkedBefore   bool
-	aloneLog        notice.State // limits the log lines that say that the leader continues alone
-	silenceLog      notice.State // limits the log lines about a register that does not answer
+	aloneLog        notice.Condition // limits the log lines that say that the leader continues alone
+	silenceLog      notice.Condition // limits the log lines about a register that does not answer
 	silenceLoggedAt time.Time
 	lastSetBack     time.Time // the time of the last logged rollback of the register
 }

@@ -38,7 +38,7 @@ func (w *watcher[I]) register(ctx context.Context, from uint64) (now uint64, err
 	})
 }
 
-func (w *watcher[I]) Next(ctx context.Context) (cell.Sight, error) {
+func (w *watcher[I]) Next(ctx context.Context) (cell.WatchResult, error) {
 	seen, err := (*w.inner.Load()).Next(ctx)
 	return seen, w.supervisor.translateError(w.in, err, fault.ErrLagged)
 }

@@ -72,7 +72,7 @@ func (h *callChecker) checkCommand(c *command.Command) error {
 	// If a command releases something, only the syntax of its path is checked. The lock may have
 	// been taken through another member, or through this one when Limits were larger. If it could
 	// not be released here, it would stay held for as long as the client lives.
-	if c.Kind.GivesBack() {
+	if c.Kind.IsRelease() {
 		return h.checkPathSyntax(c.Path, false)
 	}
 	checkPath := h.checkWritablePath

@@ -21,7 +21,7 @@ type Member interface {
 	Current() context.Context
 
 	ProposeCounted(ctx context.Context, raw []byte, urgent bool) (command.Result, error)
-	Establish(ctx context.Context, c *command.Command) (cell.Established, error)
+	Establish(ctx context.Context, c *command.Command) (cell.OpenedSession, error)
 	Renew(ctx context.Context, k *wire.KeepAlive) ([]byte, error)
 	Query(ctx context.Context, q wire.Query) (wire.Answer, error)
 	Peek(ctx context.Context, q wire.Query, seen uint64) (wire.Answer, time.Duration, error)

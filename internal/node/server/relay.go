@@ -62,7 +62,7 @@ func (r *keepAliveRelay) takePending() []*pendingKeepAlive {
 // sendPending waits for the next tick, sends the pending KeepAlives to the cell leader, and gives
 // each client its answer.
 func (r *keepAliveRelay) sendPending() {
-	t := time.NewTimer(pace.Together(pace.Tick))
+	t := time.NewTimer(pace.UntilNextTick(pace.Tick))
 	defer t.Stop()
 	select {
 	case <-t.C:

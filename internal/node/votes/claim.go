@@ -21,12 +21,12 @@ type Claim struct {
 // ErrTooEarly means that a new leader has not yet given the old member enough time to answer.
 var ErrTooEarly = errors.New("the leader has only begun to look at the members")
 
-// Judge decides whether the old member may be removed for the fresh disk, and returns nil if so.
+// Check decides whether the old member may be removed for the fresh disk, and returns nil if so.
 // An error says what the claim waits for. The result in is then the time until the claim is granted
 // if nothing changes, or 0 if waiting is not enough.
 //
 // A cell of three needs two of its members before, during and after the replacement.
-func (c Claim) Judge(t Table) (in time.Duration, why error) {
+func (c Claim) Check(t Table) (in time.Duration, why error) {
 	id, after := transport.NodeID(c.Old), t.AutoReplace
 	left, silent := t.countVoters(c.Old, func(m Member) bool { return m.Answers })
 	old, _ := t.Find(c.Old)

@@ -38,7 +38,7 @@ func TestEmptyNodeReplacesOnlyDeadMember(t *testing.T) {
 			{ID: "b.x", Voter: true, Liveness: c.b},
 			{ID: "c.x", Voter: !c.nonvoter, Liveness: c.c, GivenUp: c.wanted},
 		}}
-		in, why := Claim{Old: "c.x", Back: c.back}.Judge(cell)
+		in, why := Claim{Old: "c.x", Back: c.back}.Check(cell)
 		if in != c.in || (why == nil) != (c.text == "") || why != nil && !strings.Contains(why.Error(), c.text) {
 			t.Errorf("%s: in %v, %v, want %v, %q", c.name, in, why, c.in, c.text)
 		}

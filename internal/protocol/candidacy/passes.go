@@ -13,8 +13,8 @@ const (
 	passesWindow = time.Hour
 )
 
-// Passes are the last times at which a candidate was passed over or preempted, the newest first.
-type Passes [forgivenMax]pass
+// SkipHistory are the last times at which a candidate was passed over or preempted, the newest first.
+type SkipHistory [forgivenMax]pass
 
 type pass struct {
 	at       time.Time
@@ -22,14 +22,14 @@ type pass struct {
 	forgiven bool
 }
 
-func (p Passes) add(by uint64, now time.Time) Passes {
+func (p SkipHistory) add(by uint64, now time.Time) SkipHistory {
 	copy(p[1:], p[:])
 	p[0] = pass{at: now, by: by}
 	return p
 }
 
 // forgive forgives the passes by these sessions.
-func (p Passes) forgive(sessions []uint64) Passes {
+func (p SkipHistory) forgive(sessions []uint64) SkipHistory {
 	for i := range p {
 		p[i].forgiven = p[i].forgiven || slices.Contains(sessions, p[i].by)
 	}
@@ -37,7 +37,7 @@ func (p Passes) forgive(sessions []uint64) Passes {
 }
 
 // insistsUntil returns the time until which the candidate insists. It may be long past.
-func (p Passes) insistsUntil() time.Time {
+func (p SkipHistory) insistsUntil() time.Time {
 	counted := 0
 	for _, one := range p {
 		if !one.forgiven {

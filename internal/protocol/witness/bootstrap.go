@@ -36,7 +36,7 @@ func (v *Voter) Found(
 				return err
 			}
 		}
-		n = note{
+		n = registerValue{
 			Cell:    cell,
 			Witness: raft.ServerID(idPrefix + rand.Text()),
 			Term:    term,
@@ -64,8 +64,8 @@ func (v *Voter) NoteRefusal(ctx context.Context, other string) error {
 
 // proveSwap checks that the register compares before it replaces. It leaves a value that names no
 // witness, stores that value in n, and returns its version.
-func (v *Voter) proveSwap(ctx context.Context, version string, n *note) (now string, err error) {
-	next := note{Cell: n.Cell, Free: true, Writes: n.Writes}
+func (v *Voter) proveSwap(ctx context.Context, version string, n *registerValue) (now string, err error) {
+	next := registerValue{Cell: n.Cell, Free: true, Writes: n.Writes}
 	var last []byte
 	err = register.Prove(ctx, v.register, version, func() []byte {
 		next.Writes++

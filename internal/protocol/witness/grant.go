@@ -78,7 +78,7 @@ func (v *Voter) Shared(id raft.ServerID, term uint64, p Progress) bool {
 func (v *Voter) Vote(
 	ctx context.Context, id, self raft.ServerID, term uint64, last Position,
 ) (ok bool, newer uint64, err error) {
-	return v.goAlone(ctx, id, self, term, func(n *note) (bool, error) {
+	return v.goAlone(ctx, id, self, term, func(n *registerValue) (bool, error) {
 		// The node must not learn the register's term: it would ask for the next one.
 		if n.provesOldDisk(self, term, last) {
 			return false, ErrOldDisk
@@ -93,14 +93,14 @@ func (v *Voter) Claim(ctx context.Context, id, self raft.ServerID, term uint64) 
 	v.mu.Lock()
 	v.mu.both = 0 // from now on the other node must not be told that it is a holder
 	v.mu.Unlock()
-	return v.goAlone(ctx, id, self, term, func(n *note) (bool, error) {
+	return v.goAlone(ctx, id, self, term, func(n *registerValue) (bool, error) {
 		return Seen{Term: n.Term}.Follows(term), nil
 	})
 }
 
 // goAlone writes that this node goes on alone in a term, if the register's value allows it.
 func (v *Voter) goAlone(
-	ctx context.Context, id, self raft.ServerID, term uint64, allows func(*note) (bool, error),
+	ctx context.Context, id, self raft.ServerID, term uint64, allows func(*registerValue) (bool, error),
 ) (ok bool, newer uint64, err error) {
 	if v.Alone(id, term) {
 		return true, 0, nil

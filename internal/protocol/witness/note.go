@@ -11,10 +11,10 @@ import (
 // valueBytesMax is the size of the largest register value that is decoded.
 const valueBytesMax = 4 << 10
 
-// note is the value in the register, as JSON. Releases of feature level 5 may know only the fields
+// registerValue is the value in the register, as JSON. Releases of feature level 5 may know only the fields
 // up to Free, and drop the others when they write. So the zero value of each other field claims
 // nothing.
-type note struct {
+type registerValue struct {
 	Cell    string          // the cell's id
 	Witness raft.ServerID   // the witness's server id in raft's configuration
 	Term    uint64          // the term in which the holders were named
@@ -42,15 +42,15 @@ func (l Lineage) isSuccessorOf(old Lineage) bool {
 }
 
 // parseNote decodes a register's value, and reports whether it is a note.
-func parseNote(value []byte) (n note, ok bool) {
+func parseNote(value []byte) (n registerValue, ok bool) {
 	if len(value) > valueBytesMax || json.Unmarshal(value, &n) != nil {
-		return note{}, false
+		return registerValue{}, false
 	}
 	return n, true
 }
 
 // setHolders names the term and the holders from now on.
-func (n *note) setHolders(term uint64, holders []raft.ServerID) {
+func (n *registerValue) setHolders(term uint64, holders []raft.ServerID) {
 	n.Term, n.Acked = term, Position{}
 	if !slices.Equal(n.Holders, holders) {
 		n.Holders, n.Since = holders, time.Now()
@@ -58,7 +58,7 @@ func (n *note) setHolders(term uint64, holders []raft.ServerID) {
 }
 
 // seenBy returns what the note means to a node whose log ends at last.
-func (n *note) seenBy(self raft.ServerID, last Position) Seen {
+func (n *registerValue) seenBy(self raft.ServerID, last Position) Seen {
 	holder := slices.Contains(n.Holders, self)
 	return Seen{
 		Term:   n.Term,
@@ -70,7 +70,7 @@ func (n *note) seenBy(self raft.ServerID, last Position) Seen {
 // provesOldDisk reports whether the note proves that a candidate's disk was set back. The candidate
 // asks for a vote in term, and its log ends at last. A node that went on alone was in the note's
 // term, or about to stand for it, so it never asks for a lower term.
-func (n *note) provesOldDisk(self raft.ServerID, term uint64, last Position) bool {
+func (n *registerValue) provesOldDisk(self raft.ServerID, term uint64, last Position) bool {
 	if !slices.Contains(n.Holders, self) {
 		return false // the node gets no vote anyway, unless its log covers Acked
 	}

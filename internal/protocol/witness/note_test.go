@@ -145,7 +145,7 @@ func FuzzParseNote(f *testing.F) {
 	f.Add([]byte(`{"Holders":["a.1"],"Term":"two"}`))
 	f.Fuzz(func(t *testing.T, value []byte) {
 		n, ok := parseNote(value)
-		if !ok && !reflect.DeepEqual(n, note{}) {
+		if !ok && !reflect.DeepEqual(n, registerValue{}) {
 			t.Errorf("a value that is no note gives %+v", n)
 		}
 		// A node with an empty log may get the witness's vote only if the record names that node.

@@ -133,9 +133,9 @@ func (k Kind) Sender() Sender { return kinds[k].sender }
 // for each number.
 func (k Kind) Numbered() bool { return kinds[k].sender == BySession && k != KindCloseSession }
 
-// GivesBack reports whether commands of this kind only release something: a lock, a place in a
+// IsRelease reports whether commands of this kind only release something: a lock, a place in a
 // queue, a handle or a session.
-func (k Kind) GivesBack() bool { return kinds[k].growth == onlyReleases }
+func (k Kind) IsRelease() bool { return kinds[k].growth == onlyReleases }
 
 // Known reports whether this release has the kind.
 func (k OpKind) Known() bool { return opKinds[k].growth != 0 }
@@ -225,7 +225,7 @@ const levelTTL = 4
 // A command that only releases something needs just the level of its kind.
 func (c *Command) Needs() uint32 {
 	level := kinds[c.Kind].level
-	if c.Kind.GivesBack() {
+	if c.Kind.IsRelease() {
 		return level
 	}
 	for o := range c.allOps() {
@@ -306,5 +306,5 @@ func ForLeader(raw []byte) bool {
 	return k.Sender() == ByLeader
 }
 
-// Frees reports whether an encoded command only releases something; see [Kind.GivesBack].
-func Frees(raw []byte) bool { return kindOf(raw).GivesBack() }
+// Frees reports whether an encoded command only releases something; see [Kind.IsRelease].
+func Frees(raw []byte) bool { return kindOf(raw).IsRelease() }

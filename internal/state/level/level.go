@@ -45,9 +45,9 @@ var ErrRelease = errors.New("open the node with the release that the other membe
 // ErrNewer is the error for data that a newer release wrote and this release does not know.
 var ErrNewer = fmt.Errorf("a newer release wrote it; %w", ErrRelease)
 
-// Early returns the error for a call that needs a higher feature level than the cell has. Such a
+// TooLowError returns the error for a call that needs a higher feature level than the cell has. Such a
 // call never reaches the log.
-func Early(need uint32) error {
+func TooLowError(need uint32) error {
 	return fmt.Errorf("%w: the call needs feature level %d, "+
 		"which a cell has when every member runs a release that knows it; upgrade the others first", fault.ErrConflict, need)
 }

@@ -43,7 +43,7 @@ func TestReplacingMachinesOneByOneKeepsQuorum(t *testing.T) {
 			for ctx.Err() == nil {
 				if answers, err := fresh.Probe(ctx); err != nil {
 					t.Fatal(err)
-				} else if health.Judge(answers, health.View{Now: time.Now()}).OK() {
+				} else if health.Evaluate(answers, health.View{Now: time.Now()}).OK() {
 					break
 				}
 				time.Sleep(100 * time.Millisecond)
@@ -74,7 +74,7 @@ func TestCellIsNotHealthyUntilReplacementVotes(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			report := health.Judge(answers, health.View{Now: time.Now()})
+			report := health.Evaluate(answers, health.View{Now: time.Now()})
 			if slices.ContainsFunc(lead.Status().Members, func(m chubby.Member) bool { return m.ID == id && m.Voter && m.LastContact < time.Second }) {
 				return
 			}

@@ -84,7 +84,7 @@ func TestStatusNamesNodeWithOtherCredentials(t *testing.T) {
 				time.Sleep(3 * time.Second)
 				for addr, node := range byOtherAddr {
 					status := node.Status()
-					found := health.Judge([]chubby.Probed{{Status: status}}, health.View{Now: time.Now()}).Findings[0]
+					found := health.Evaluate([]chubby.Probed{{Status: status}}, health.View{Now: time.Now()}).Findings[0]
 					for _, said := range []string{status.Waits, found.Text + "; " + found.Cure} {
 						if !strings.Contains(said, " at "+addr+";") || !strings.Contains(said, c.cure) ||
 							strings.Contains(said, "nobody answers at "+addr) ||

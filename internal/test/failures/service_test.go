@@ -212,7 +212,7 @@ func (s *service) status() health.Report {
 			view.Overview = &overview
 		}
 	}
-	return health.Judge(answers, view)
+	return health.Evaluate(answers, view)
 }
 
 // addrs returns the addresses that chubby status queries. Without disks they come from a DNS name,

@@ -55,7 +55,7 @@ func (m survivors) legacy(i int, p process) (l leadership.Legacy) {
 }
 
 // asReadBy removes the fields of a response that the release of pod i does not know.
-func (m survivors) asReadBy(i int, h join.Heard) join.Heard {
+func (m survivors) asReadBy(i int, h join.PollResult) join.PollResult {
 	if m.isOlder(i) {
 		h.Legacy = leadership.Legacy{}
 		for _, list := range []*storage.Founding{h.Holds, h.Founded} {

@@ -367,7 +367,7 @@ func (s *cellState) grants(v uint8, old int) bool {
 			table.Members = append(table.Members, votes.Member{ID: id(i), Voter: true, Liveness: seen})
 		}
 	}
-	_, err := votes.Claim{Old: id(old)}.Judge(table)
+	_, err := votes.Claim{Old: id(old)}.Check(table)
 	return err == nil
 }
 
