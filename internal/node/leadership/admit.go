@@ -72,7 +72,7 @@ func (t *Term) Open() bool { return t.caches.acceptsCommands.Load() }
 // Enter begins an entry.
 func (t *Term) Enter() (e Entry) {
 	e.term = t
-	e.limits = findReachedLimits(&t.node.Limits, t.node.Root(), t.node.Room())
+	e.limits = findReachedLimits(&t.node.Limits, t.node.Root(), t.node.Space.RoomLeft())
 	e.untracked = t.caches.beginUntracked()
 	return e
 }
@@ -86,7 +86,7 @@ func (e *Entry) Admit(raw []byte, urgent bool, had Admission) (now Admission, wa
 	if e.limits.anyReached {
 		refused = e.checkLimits(raw, urgent)
 		if refused != 0 {
-			e.term.node.Refused()
+			e.term.node.Space.RecordRefusal()
 			if waited {
 				had.End()
 			}

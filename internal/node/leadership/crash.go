@@ -24,7 +24,7 @@ func (t *Term) EndCrashed(ctx context.Context, crash wire.Crash) error {
 	if err != nil {
 		return err
 	}
-	if _, err := t.node.At(ctx, index); err != nil {
+	if _, err := t.node.AwaitIndex(ctx, index); err != nil {
 		return err
 	}
 	ids := slices.Clone(crash.Sessions)

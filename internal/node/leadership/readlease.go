@@ -16,7 +16,7 @@ import (
 // under them. It may not while its disk hangs: another node should take over then, and the election
 // must not wait for promises to this leader.
 func (t *Term) mayUseReadLeases() bool {
-	return !t.readLeasesSuspended.Load() && !t.node.Stalled() && t.node.Root().Level() >= level.LocalReads
+	return !t.readLeasesSuspended.Load() && !t.node.Disk.Stalled() && t.node.Root().Level() >= level.LocalReads
 }
 
 // LocalIndex is ReadIndex for a node that may answer from memory. While this leader has a read

@@ -44,7 +44,11 @@ func newDiskSpace(n *Node) *diskSpace {
 	return s
 }
 
-func (s *diskSpace) roomLeft() wire.Room { return wire.Room(s.room.Load()) }
+// RoomLeft returns how much free space the disk had at the last check.
+func (s *diskSpace) RoomLeft() wire.Room { return wire.Room(s.room.Load()) }
+
+// RecordRefusal notes for Refusals that a limit has caused a call to be refused.
+func (s *diskSpace) RecordRefusal() { s.refused.Store(true) }
 
 // DiskFree returns how many bytes were free on the disk of this node's directory at the last check,
 // or -1 if that is not known.
@@ -57,7 +61,7 @@ func (n *Node) Refusals() []leadership.Refusal {
 	if root == nil {
 		return nil // the node is in no cell yet
 	}
-	list := leadership.Refusals(&n.opts.Limits, root, s.roomLeft(), n.DiskFree())
+	list := leadership.Refusals(&n.opts.Limits, root, s.RoomLeft(), n.DiskFree())
 	if len(list) == 0 {
 		s.limitReachedAt.Store(0)
 		s.refused.Store(false)

@@ -119,7 +119,7 @@ func (w cacheLeader) Ask(ctx context.Context, k wire.Kind, c wire.CacheCall) (a 
 	}
 	// Wait for the leader's index, because the command at that very index may have changed the
 	// entry.
-	root, err := w.node.awaitIndex(ctx, a.Index)
+	root, err := w.node.AwaitIndex(ctx, a.Index)
 	if err != nil {
 		return a, err
 	}

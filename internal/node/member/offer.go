@@ -98,7 +98,7 @@ func (p *proposer) submitEntry(b *batch, term uint64) wire.Outcome {
 
 	err := errFormerTerm
 	if r := p.node.raft.Load(); r.CurrentTerm() == term { // else raft would step down; see raftLog
-		err = p.node.awaitFuture(r.ApplyLog(markWithTerm(term, entry), 0))
+		err = p.node.AwaitFuture(r.ApplyLog(markWithTerm(term, entry), 0))
 	}
 
 	p.mu.Lock()

@@ -102,14 +102,14 @@ func setLeaderLease(r *raft.Raft, d time.Duration) {
 	}
 }
 
-// awaitFuture waits for one of raft's futures, but no longer than raft runs.
+// AwaitFuture waits for one of raft's futures, but no longer than raft runs.
 //
 // raft forgets futures when it is shut down: nobody answers an entry that is between raft's main
 // goroutine and its FSM goroutine. For some futures raft sets the field ShutdownCh, and they return
-// ErrRaftShutdown when that channel is closed. awaitFuture sets the field for all futures, to a
+// ErrRaftShutdown when that channel is closed. AwaitFuture sets the field for all futures, to a
 // channel that is closed when raft has ended. TestForgottenFutures fails if a version of raft has
 // no such field.
-func (n *Node) awaitFuture(f raft.Future) error {
+func (n *Node) AwaitFuture(f raft.Future) error {
 	if index := findShutdownCh(reflect.TypeOf(f)); index != nil {
 		if c := reflect.ValueOf(f).Elem().FieldByIndex(index); c.CanSet() {
 			c.Set(reflect.ValueOf(n.raftEnded))

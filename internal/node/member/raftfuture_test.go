@@ -45,7 +45,7 @@ func TestForgottenFutures(t *testing.T) {
 		n := &Node{raftEnded: make(chan struct{})}
 		answers := make(chan error)
 		for range 50 {
-			go func() { answers <- n.awaitFuture(r.ApplyLog(raft.Log{Data: []byte("x")}, 0)) }()
+			go func() { answers <- n.AwaitFuture(r.ApplyLog(raft.Log{Data: []byte("x")}, 0)) }()
 			synctest.Wait() // each is committed and queued by itself
 		}
 		<-fsm.began

@@ -21,7 +21,7 @@ import (
 //	Node.Read                     runs in the caller's goroutine
 //	  Term.ReadIndex              on the cell leader: notes the commit index, joins a confirm round
 //	  indexReader.awaitReadIndex  on a follower: shares one request to the leader with other callers
-//	  Node.awaitIndex             waits until this node has applied that index, and takes the state
+//	  Node.AwaitIndex             waits until this node has applied that index, and takes the state
 //
 // Everything that was acknowledged before the read began is at or below the index, because a
 // command is acknowledged only after it is committed and applied. The leader that gave the index
@@ -47,7 +47,7 @@ func (n *Node) Read(ctx context.Context) (*state.State, error) {
 		}
 		if err == nil {
 			pace.Yield()
-			root, err := n.awaitIndex(ctx, index)
+			root, err := n.AwaitIndex(ctx, index)
 			if err != nil && ctx.Err() != nil {
 				err = &behindError{has: n.Root().Index(), needs: index, why: n.describeMissing(), err: err}
 			}

@@ -24,12 +24,9 @@ type approval struct {
 	unclaimed atomic.Bool // ClaimApproval has never succeeded
 }
 
-// VoteSeeker tells whether this node still waits for its own vote. join.Joiner implements it.
-type VoteSeeker interface{ WantsVote() bool }
-
 // SeekApproval marks this node as a new member. It asks for the approval in the background, because
 // a probe may only read the status. Call it before Run.
-func (n *Node) SeekApproval(self VoteSeeker) {
+func (n *Node) SeekApproval() {
 	n.approval.missing.Store(true)
 	n.approval.unclaimed.Store(true)
 	n.Go(func() {
@@ -37,7 +34,7 @@ func (n *Node) SeekApproval(self VoteSeeker) {
 			return // The node is stopping.
 		}
 		for n.approval.missing.Load() {
-			if !self.WantsVote() && n.WitnessWaits() == nil && n.requestApproval(n.Life()) {
+			if !n.opts.Membership.WantsVote() && n.WitnessWaits() == nil && n.requestApproval(n.Life()) {
 				return
 			}
 			if n.Pause(n.Life(), n.opts.HeartbeatTimeout/2) != nil {

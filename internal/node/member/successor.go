@@ -9,14 +9,14 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// successorHeartbeats is the timeout of findSuccessor, in heartbeat timeouts. Each of its requests
+// successorHeartbeats is the timeout of FindSuccessor, in heartbeat timeouts. Each of its requests
 // needs a new connection.
 const successorHeartbeats = 3
 
-// findSuccessor returns a nonvoter that stays and wants a vote, or "" if there is none. Such a
+// FindSuccessor returns a nonvoter that stays and wants a vote, or "" if there is none. Such a
 // member can keep a cell without disks alive when all voters are closed. A member that has passed
 // its trial (has run for a while without a crash) is preferred.
-func (n *Node) findSuccessor(ctx context.Context) (successor raft.ServerID) {
+func (n *Node) FindSuccessor(ctx context.Context) (successor raft.ServerID) {
 	if !n.opts.Diskless {
 		return ""
 	}
@@ -25,7 +25,7 @@ func (n *Node) findSuccessor(ctx context.Context) (successor raft.ServerID) {
 	answers := make(chan leadership.FoundAnswer)
 	asked := 0
 	for _, s := range n.Configuration().Servers {
-		if s.Suffrage != raft.Voter && !n.isLeaving(s.ID) {
+		if s.Suffrage != raft.Voter && !n.IsLeaving(s.ID) {
 			asked++
 			go func() { answers <- n.probeMember(ctx, s) }()
 		}
@@ -33,7 +33,7 @@ func (n *Node) findSuccessor(ctx context.Context) (successor raft.ServerID) {
 	tried := false
 	for range asked {
 		a := <-answers
-		if tried || !a.WantsVote() || n.isLeaving(a.Server) {
+		if tried || !a.WantsVote() || n.IsLeaving(a.Server) {
 			continue
 		}
 		successor, tried = a.Server, a.Trial == 0
