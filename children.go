@@ -16,7 +16,7 @@ type ListOptions struct {
 	// After is the Path of a child, which need not exist any more. Children begins with the next
 	// one. So a loop that was cut off can continue behind the last entry that it had.
 	After string
-	// Contents adds the contents of files, in Entry.Data. A dialled Client gets ErrConflict if its
+	// Contents adds the contents of files, in Entry.Data. A remote Client gets ErrConflict if its
 	// member has an older release.
 	Contents bool
 }
@@ -25,8 +25,8 @@ const (
 	// childrenPerPage is how many children one query of Children returns. That is enough for most
 	// directories, and arrives soon over a slow network.
 	childrenPerPage = 1000
-	// contentBytesPerPage limits the bytes of contents and paths in one answer of Children. A
-	// single file may be larger.
+	// contentBytesPerPage limits the bytes of contents and paths in one response of Children. A single
+	// file may be larger.
 	contentBytesPerPage = 1 << 20
 	// maxListContentsChildren is the largest number of children that ListContents returns.
 	maxListContentsChildren = 8192
@@ -85,7 +85,7 @@ func (c *Client) Children(ctx context.Context, dir string, o ListOptions) iter.S
 //
 // The directory may have up to 8,192 children that take up to 1 MiB, contents and paths together.
 // For a larger one ListContents returns ErrTooLarge; use [Client.Children] with
-// [ListOptions].Contents, which gives it in parts. A dialled Client gets ErrConflict if its member
+// [ListOptions].Contents, which gives it in parts. A remote Client gets ErrConflict if its member
 // has an older release. The other errors are those of List.
 func (c *Client) ListContents(ctx context.Context, dir string) ([]Entry, error) {
 	stored, err := c.listContents(ctx, dir)
@@ -99,7 +99,7 @@ func (c *Client) ListContents(ctx context.Context, dir string) ([]Entry, error) 
 	return list, nil
 }
 
-// listContents is ListContents with contents that alias the answer.
+// listContents is ListContents with contents that alias the response.
 func (c *Client) listContents(ctx context.Context, dir string) ([]wire.Stored, error) {
 	q, err := c.childrenQuery(dir, ListOptions{Contents: true})
 	q.Most, q.Whole = maxListContentsChildren, true

@@ -8,16 +8,16 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// Limits of probing, so that "chubby status" answers within three seconds even if members are
-// silent.
+// Limits of probing, so that "chubby status" finishes within three seconds even if members are
+// unreachable.
 const (
 	probeTimeout          = 2500 * time.Millisecond
-	probeStragglerTimeout = 1500 * time.Millisecond // the wait for other members after the first answer
-	maxProbedAddrs        = 64                      // each answer can name more addresses to probe
+	probeStragglerTimeout = 1500 * time.Millisecond // the wait for other members after the first response
+	maxProbedAddrs        = 64                      // each response can name more addresses to probe
 )
 
-// probeCell asks each configured address for its status, and then each member that the answers
-// name. So one address is enough, and no majority is needed. It fails only if the settings are
+// probeCell asks each configured address for its status, and then each member that the responses
+// name. So one address is enough, and no quorum is needed. It fails only if the settings are
 // invalid or ctx ends.
 func (c *invocation) probeCell(ctx context.Context) ([]chubby.Probed, error) {
 	t, err := c.resolveTarget()
@@ -47,7 +47,7 @@ func (c *invocation) probeCell(ctx context.Context) ([]chubby.Probed, error) {
 }
 
 // probeAll calls probe concurrently for addrs, and for the addresses of all members that the
-// answers name. It returns one result for each address.
+// responses name. It returns one result for each address.
 func probeAll(
 	caller context.Context, addrs []string, probe func(context.Context, string) (chubby.Probed, error),
 ) ([]chubby.Probed, error) {
@@ -88,7 +88,7 @@ func probeAll(
 			refused = a.err
 		case a.err != nil:
 			list[a.at].Err = a.err // the settings do not allow an address that a member named
-		case errors.Is(a.p.Err, context.Canceled): // the straggler timeout ended it; it counts as silent
+		case errors.Is(a.p.Err, context.Canceled): // the straggler timeout ended it; it counts as unreachable
 		default:
 			list[a.at] = a.p
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/chubbygo/chubby/internal/frontend/serving"
 )
 
-// answerWriter passes the leader's answer to the client. ReverseProxy would add the leader's
+// answerWriter passes the leader's response to the client. ReverseProxy would add the leader's
 // headers to those that middleware has set here. But the same middleware has run at the leader, so
 // the leader's headers replace them.
 type answerWriter struct {
@@ -63,8 +63,8 @@ func (w *answerWriter) WriteHeader(code int) {
 
 func (w *answerWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// Hijack returns a connection that begins with what the client has sent before the upgrade was
-// answered. ReverseProxy would drop these bytes.
+// Hijack returns a connection that begins with what the client has sent before the response to the
+// upgrade. ReverseProxy would drop these bytes.
 func (w *answerWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	conn, buffered, err := http.NewResponseController(w.ResponseWriter).Hijack()
 	if err != nil {
@@ -84,7 +84,7 @@ func (c *upgradedConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
 
 func (c *upgradedConn) CloseWrite() error { return closeWrite(c.Conn) }
 
-// answerBody is the body of a leader's answer. A read fails if the leader has been replaced and
+// answerBody is the body of a leader's response. A read fails if the leader has been replaced and
 // sends nothing for serving.Silence.
 type answerBody struct {
 	io.ReadCloser
@@ -102,7 +102,7 @@ func (b *answerBody) Close() error {
 	return b.ReadCloser.Close()
 }
 
-// bufferPool has the buffers with which ReverseProxy copies answers.
+// bufferPool has the buffers with which ReverseProxy copies responses.
 type bufferPool struct{ pool sync.Pool }
 
 const bufferBytes = 32 << 10

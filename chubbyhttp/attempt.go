@@ -145,7 +145,7 @@ func (f *forwarding) buildURL(base *url.URL, proxied bool) *url.URL {
 		u = *sentURL(f.r)
 	}
 	u.Scheme, u.Host, u.User = base.Scheme, base.Host, nil
-	// If a path has a character that should be escaped, net/url escapes all of it anew, and %2F
+	// If a path has a character that should be escaped, net/url escapes all of it again, and %2F
 	// becomes a slash.
 	if u.RawPath != "" && u.RawPath != u.EscapedPath() && !f.sendRewritten {
 		if proxied || strings.HasPrefix(u.RawPath, "//") || strings.Contains(u.RawPath, " ") {
@@ -201,8 +201,8 @@ func (a *attempt) newTrace(checkProxy bool) *httptrace.ClientTrace {
 	}
 }
 
-// awaitAnswer sends out and waits for the header of the answer. A machine that is down never
-// answers, so awaitAnswer also gives up when the request has waited too long, or when the cell has
+// awaitAnswer sends out and waits for the header of the response. A machine that is down never
+// responds, so awaitAnswer also gives up when the request has waited too long, or when the cell has
 // replaced the leader.
 func (a *attempt) awaitAnswer(transport http.RoundTripper, out *http.Request) (*http.Response, error) {
 	f, l := a.forwarding, a.leader
@@ -211,7 +211,7 @@ func (a *attempt) awaitAnswer(transport http.RoundTripper, out *http.Request) (*
 	if a.body == nil {
 		defer context.AfterFunc(l.Replaced, a.abandon)()
 	} else {
-		// A replaced leader may still send its answer, but it reads no more of the request's body.
+		// A replaced leader may still send its response, but it reads no more of the request's body.
 		defer l.AfterReplaced(f.handler.waitTimeout(), a.abandon)()
 		defer l.AfterReplaced(serving.Silence, func() {
 			if f.body.isPending() {
@@ -284,7 +284,7 @@ func (a *attempt) readRefusal(resp *http.Response) error {
 // replaced.
 func (a *attempt) acceptAnswer(resp *http.Response) *http.Response {
 	if a.body != nil {
-		// Middleware at the leader may have begun the answer without 100 Continue.
+		// Middleware at the leader may have begun the response without 100 Continue.
 		a.body.release()
 	}
 	conn := resp.Body

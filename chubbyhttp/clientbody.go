@@ -45,7 +45,7 @@ func newClientBody(r *http.Request) *clientBody {
 }
 
 // isMaxBytesReader reports whether body is an http.MaxBytesReader. At its limit, such a reader
-// writes to the header of the answer, which this request's own goroutine may be using.
+// writes to the header of the response, which this request's own goroutine may be using.
 func isMaxBytesReader(body io.Reader) bool {
 	return reflect.TypeOf(body) == reflect.TypeOf(http.MaxBytesReader(nil, nil, 0))
 }

@@ -9,11 +9,11 @@ import (
 )
 
 // finishInterruptedAnswer runs when next has returned after the term has ended its context. A handler
-// that gives up looks like one that has finished, and net/http would complete its answer in the
+// that gives up looks like one that has finished, and net/http would complete its response in the
 // regular way: with the last chunk, or with an empty 200 OK.
 func (x *exchange) finishInterruptedAnswer() {
 	switch {
-	case x.writeAbandoned: // close aborts the answer
+	case x.writeAbandoned: // close aborts the response
 	case !x.answerBegun:
 		x.w.Header().Del("Content-Encoding")
 		http.Error(x, "the leadership ended before the request was answered; it may have been executed",
@@ -24,8 +24,8 @@ func (x *exchange) finishInterruptedAnswer() {
 	}
 }
 
-// mayBeCut reports whether next may have left out the end of its answer. An answer that next wrote in
-// one go after its context had ended, such as an error, counts as whole.
+// mayBeCut reports whether next may have left out the end of its response. A response that next
+// wrote in one go after its context had ended, such as an error, counts as whole.
 func (x *exchange) mayBeCut() bool {
 	if x.isHead || x.status == http.StatusNoContent || x.status == http.StatusNotModified {
 		return false

@@ -110,7 +110,7 @@ func newTimelineBar(from, to float64, class, text string) timelineBar {
 }
 
 // buildLanes draws the events as bars on the timeline. s is the status of the member that has run
-// longest, which knows the most cell leaders.
+// longest, which knows the most Raft leaders.
 func buildLanes(events []chubby.PastEvent, s *chubby.Status, now time.Time) []timelineLane {
 	leaders := timelineLane{Name: "Raft leader"}
 	silent := timelineLane{Name: "unreachable"}
@@ -145,7 +145,7 @@ func buildLanes(events []chubby.PastEvent, s *chubby.Status, now time.Time) []ti
 			expired.Bars = append(expired.Bars, newTimelineBar(at, at, "x", ""))
 		}
 	}
-	if leaderID != s.LeaderID { // the events lack some changes of the cell leader
+	if leaderID != s.LeaderID { // the events lack some changes of the Raft leader
 		at := timelinePercent(now.Add(-s.LeaderFor), now)
 		endBar(at)
 		leaderID, from = s.LeaderID, at

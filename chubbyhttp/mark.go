@@ -12,12 +12,12 @@ import (
 )
 
 // These headers are used between replicas. The application's handler never sees a mark, so none of
-// its answers can look like a refusal.
+// its responses can look like a refusal.
 const (
 	markHeader    = "Chubby-Leader"  // in a request: the mark
 	refusedHeader = "Chubby-Refused" // in a refusal: the mark of the request
 	reasonHeader  = "Chubby-Reason"  // in a refusal by the leader itself: one of the reasons below
-	deletedHeader = "Chubby-Deleted" // in an answer: the headers of middleware that next has deleted
+	deletedHeader = "Chubby-Deleted" // in a response: the headers of middleware that next has deleted
 
 	reasonNotRewritten = "url-not-rewritten" // middleware rewrites the URL only at the first replica
 	reasonOtherPath    = "other-path"        // middleware rewrites the URL in different ways

@@ -56,7 +56,7 @@ func copyTransport(t *http.Transport) *http.Transport {
 	}
 	// Never send the body before 100 Continue. The attempt decides how long to wait for that.
 	t.ExpectContinueTimeout = math.MaxInt64
-	t.DisableCompression = true // pass the answer on as the application wrote it
+	t.DisableCompression = true // pass the response on as the application wrote it
 	return t
 }
 

@@ -158,7 +158,7 @@ func (s *simulation) prepareArrival(d draw) {
 	}
 }
 
-// release lets a caught call go on.
+// release lets a caught call continue.
 func (c *call) release() {
 	if c.isCaught() {
 		close(c.trap.released)

@@ -27,14 +27,14 @@ func (c *Cell) KillClient(client *chubby.Client) {
 	c.endDialledClient(client, hook.Killed)
 }
 
-// CrashClient ends a dialled Client like a power cut. Its sessions wait for their leases, also with
+// CrashClient stops a remote Client like a power cut. Its sessions wait for their leases, also with
 // DialOptions.ReleaseOnCrash.
 func (c *Cell) CrashClient(client *chubby.Client) {
 	c.tb.Helper()
 	c.endDialledClient(client, hook.PoweredOff)
 }
 
-// endDialledClient ends the process of a dialled Client. It fails the test for the Client of a
+// endDialledClient stops the process of a remote Client. It fails the test for the Client of a
 // node.
 func (c *Cell) endDialledClient(client *chubby.Client, how hook.Death) {
 	c.tb.Helper()

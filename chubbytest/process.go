@@ -26,7 +26,7 @@ type Process struct {
 	index   int
 	name    string
 	label   stacks.Label    // of the goroutines that no leader function has started
-	gate    hook.Gate       // shut while the process is paused
+	gate    hook.Gate       // closed while the process is paused
 	life    context.Context // cancelled when the process is dead
 	die     context.CancelFunc
 	sigterm context.CancelFunc

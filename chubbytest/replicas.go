@@ -41,8 +41,8 @@ func (c *Cell) publishReplicas(starting *seat) {
 	c.net.Name(replicasName, hosts...)
 }
 
-// isReplicaRestartFault reports whether err is a fault after which a replica without a disk starts
-// again.
+// isReplicaRestartFault reports whether err is a fault after which a replica without a disk
+// restarts.
 func isReplicaRestartFault(err error) bool {
 	return errors.Is(err, chubby.ErrNoQuorum) || errors.Is(err, chubby.ErrWrongCell)
 }

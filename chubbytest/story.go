@@ -45,8 +45,8 @@ func (s *story) begin() {
 	s.began = time.Now()
 }
 
-// announce names the next fault. The story of the previous fault goes on until the next one strikes,
-// because damage may show only under new load.
+// announce names the next fault. The story of the previous fault continues until the next one
+// strikes, because damage may show only under new load.
 func (s *story) announce(fault string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -40,7 +40,7 @@ type traffic struct {
 type hold struct {
 	hook.Grant
 	process *Process
-	watched atomic.Bool // a fault has hit the holder, so the story tells of the next grant
+	watched atomic.Bool // a fault has hit the holder, so the story reports the next grant
 	began   time.Time   // of the grant, or of the latest term under it; guarded by traffic.mu
 }
 
@@ -82,7 +82,7 @@ func (t *traffic) grant(p *Process, g hook.Grant) (watched bool) {
 	return watched
 }
 
-// reopen records that the holder of path begins its work anew.
+// reopen records that the holder of path begins its work again.
 func (t *traffic) reopen(path string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 
 // releaser sends a write that other processes wait for, such as leaving a round. The write must not
 // depend on the caller's context: that context has often ended just because the work is over, and
-// the caller's session, which is still renewed, would block the others for good.
+// the caller's session, which is still renewed, would block the others permanently.
 //
 // At most one goroutine sends at a time. It ends with the write's result, or with the session at the
 // latest, and so with the Client. The zero value is ready to use.

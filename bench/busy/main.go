@@ -74,7 +74,7 @@ type cell struct {
 	leader  int // the process that began to lead last; -1 if none has
 	stops   int // how often a process lost the leadership or exited
 	writes  [members]int
-	slowest [members]string // the last report of slow answers
+	slowest [members]string // the last report of slow responses
 }
 
 func runOnce() error {
@@ -190,7 +190,7 @@ func (c *cell) follow(d time.Duration, done func() bool) bool {
 	return true
 }
 
-// sendRequests keeps one request in flight until ctx ends. It counts the answers and their time.
+// sendRequests keeps one request in flight until ctx ends. It counts the responses and their time.
 func sendRequests(ctx context.Context, url string, served, waited *atomic.Int64) {
 	client := &http.Client{Transport: new(http.Transport)}
 	defer client.CloseIdleConnections()

@@ -23,7 +23,7 @@ const (
 	eventLeads  = "leads"
 	eventStops  = "stops"
 	eventWrote  = "wrote"
-	eventSlow   = "slow" // the slowest answer and its cause follow
+	eventSlow   = "slow" // the slowest response and its cause follow
 )
 
 const requestTime = 4 * time.Millisecond

@@ -30,7 +30,7 @@ const (
 
 // process is a child process that runs this program, as a member of the cell or as a crowd of
 // clients. So its processor time can be measured separately. It reads one question from each line
-// of its standard input, answers with one line, and ends when the input ends.
+// of its standard input, responds with one line, and exits when the input ends.
 type process struct {
 	*child.Process
 	id      string
@@ -69,7 +69,7 @@ func startProcess(id string, args ...string) (*process, error) {
 
 func (n *process) stop() error { return errors.Join(n.Stdin.Close(), n.Wait()) }
 
-// ask sends one question, and scans its answer.
+// ask sends one question, and scans its response.
 func (n *process) ask(question string, answer ...any) error {
 	if _, err := fmt.Fprintln(n.Stdin, question); err != nil {
 		return fmt.Errorf("%s: %w", n.id, err)
@@ -96,8 +96,8 @@ func (n *process) isLeader() bool {
 	return n.ask("leads", &leads) == nil && leads
 }
 
-// runNode is the main function of a member's process. It answers the driver's questions until its
-// standard input ends.
+// runNode is the main function of a member's process. It responds to the driver's questions until
+// its standard input ends.
 func runNode(id, dir, peers string) error {
 	peers, secured := strings.CutSuffix(peers, securedSuffix)
 	list := make(map[string]string)

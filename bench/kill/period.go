@@ -35,7 +35,7 @@ func holdLock(ctx context.Context, node *chubby.Node, lease time.Duration) (*per
 	if err != nil {
 		return nil, err
 	}
-	defer s.Close(ctx) // If Close gets no answer, the lease frees the lock.
+	defer s.Close(ctx) // If Close gets no response, the lease frees the lock.
 	l, err := s.Lock(ctx, periodPath)
 	if err != nil {
 		return nil, err

@@ -15,9 +15,9 @@ import (
 )
 
 // register is the witness of a cell of two nodes: a value that the driver keeps, and that nodes
-// read and replace over HTTP, as they would an object in S3. It answers after a fixed time.
+// read and replace over HTTP, as they would an object in S3. It responds after a fixed time.
 type register struct {
-	delay  time.Duration // how long each answer takes
+	delay  time.Duration // how long each response takes
 	server http.Server
 	served sync.WaitGroup
 	port   int

@@ -34,7 +34,7 @@ const (
 	defaultObjects = core + "/namespaces/default"
 )
 
-// statusError is an answer of the API server with a status of 300 or more.
+// statusError is a response of the API server with a status of 300 or more.
 type statusError struct {
 	status int
 	text   string
@@ -42,7 +42,7 @@ type statusError struct {
 
 func (r *statusError) Error() string { return fmt.Sprintf("%d: %s", r.status, r.text) }
 
-// hasStatus reports whether err is an answer of the API server with this HTTP status.
+// hasStatus reports whether err is a response of the API server with this HTTP status.
 func hasStatus(err error, status int) bool {
 	var r *statusError
 	return errors.As(err, &r) && r.status == status

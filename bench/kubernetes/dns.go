@@ -24,8 +24,8 @@ const (
 		"options ndots:5\n"
 )
 
-// dnsServer answers the pods' DNS queries. It may repeat an answer for some time, as the caches of
-// many clusters do.
+// dnsServer responds to the pods' DNS queries. It may repeat a response for some time, as the
+// caches of many clusters do.
 type dnsServer struct {
 	api   *api
 	cache time.Duration
@@ -41,7 +41,7 @@ type dnsRecord struct {
 	asked  time.Time
 }
 
-// serve answers the queries that arrive on conn until ctx ends.
+// serve responds to the queries that arrive on conn until ctx ends.
 func (n *dnsServer) serve(ctx context.Context, wg *sync.WaitGroup, conn net.PacketConn) {
 	wg.Go(func() {
 		<-ctx.Done()
@@ -95,7 +95,7 @@ func parseQuestion(message []byte) (name string, end int) {
 	return "", 0
 }
 
-// buildAnswer returns the DNS message that answers a question.
+// buildAnswer returns the DNS message that responds to a question.
 func buildAnswer(question []byte, r dnsRecord) []byte {
 	const noSuchName = 3
 	addrs := r.addrs
@@ -103,7 +103,7 @@ func buildAnswer(question []byte, r dnsRecord) []byte {
 		addrs = nil
 	}
 	a := append([]byte(nil), question...)
-	a[2], a[3] = 0x84|question[2]&1, 0x80 // the flags of an authoritative answer
+	a[2], a[3] = 0x84|question[2]&1, 0x80 // the flags of an authoritative response
 	if !r.exists {
 		a[3] |= noSuchName
 	}

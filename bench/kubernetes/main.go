@@ -95,7 +95,7 @@ func parseFlags() (options, error) {
 	return o, nil
 }
 
-// runOutside builds the pods' programs, and starts this program again in namespaces of its own. All
+// runOutside builds the pods' programs, and runs this program again in namespaces of its own. All
 // processes, networks and mounts in these namespaces end with that program, however it ends.
 func runOutside(ctx context.Context) error {
 	o, err := parseFlags()

@@ -78,7 +78,7 @@ func (r *periods) recordLine(pod, line string) {
 	}
 }
 
-// recordExit ends the leadership of a pod whose process has ended.
+// recordExit ends the leadership of a pod whose process has exited.
 func (r *periods) recordExit(pod string) { r.endPeriod(pod, now()) }
 
 func (r *periods) endPeriod(pod string, at time.Duration) {

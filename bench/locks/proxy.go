@@ -122,8 +122,8 @@ func resetConn(c *net.TCPConn) {
 
 // originalDestination returns the address that a redirected connection was dialled to.
 func originalDestination(c *net.TCPConn) netip.AddrPort {
-	// The kernel answers with a sockaddr_in. Package unix has no getter for that, but the first
-	// field of IPv6Mreq has the same size.
+	// The kernel responds with a sockaddr_in. Package unix has no getter for that, but the first field
+	// of IPv6Mreq has the same size.
 	var sockaddr [16]byte
 	check(must(c.SyscallConn()).Control(func(fd uintptr) {
 		sockaddr = must(unix.GetsockoptIPv6Mreq(int(fd), unix.SOL_IP, unix.SO_ORIGINAL_DST)).Multiaddr

@@ -67,7 +67,7 @@ func lockRedis(ctx context.Context, j job) (grant, error) {
 }
 
 // renewRedis extends the lock again and again, and stores each new expiry in validUntil. When Redis
-// answers that the lock is no longer ours, renewRedis stores nil and returns.
+// responds that the lock is no longer ours, renewRedis stores nil and returns.
 func renewRedis(mutex *redsync.Mutex, validUntil *atomic.Pointer[time.Time]) {
 	pause := redisRenewalInterval
 	for {

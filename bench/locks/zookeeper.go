@@ -100,7 +100,7 @@ func askZooKeeperMode(addr string) string {
 	defer conn.Close()
 	conn.SetDeadline(time.Now().Add(5 * time.Second))
 	io.WriteString(conn, "srvr")
-	answer, _ := io.ReadAll(conn) // after an error the answer has no mode
+	answer, _ := io.ReadAll(conn) // after an error the response has no mode
 	_, rest, _ := strings.Cut(string(answer), "Mode: ")
 	mode, _, _ := strings.Cut(rest, "\n")
 	return mode

@@ -55,7 +55,7 @@ func (l *waitingStorage) currentState() (s *chubbycerts.Storage, available <-cha
 	return l.storage, l.available, l.fault
 }
 
-// dialInBackground dials the cell until it answers. The returned function stops the attempts and
+// dialInBackground dials the cell until it responds. The returned function stops the attempts and
 // closes the client.
 func (l *waitingStorage) dialInBackground(o chubby.DialOptions) (end func() error) {
 	ctx, stop := context.WithCancel(context.Background())

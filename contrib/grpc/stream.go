@@ -96,7 +96,7 @@ func (s *serverStream) RecvMsg(m any) error {
 var errReplaced = status.Error(codes.Unavailable, "the leader was replaced and does not answer; open the stream again")
 
 // clientStream is a stream that sends nothing to a leader that was replaced, and ends when that
-// leader is silent.
+// leader stops sending.
 type clientStream struct {
 	grpc.ClientStream
 	leader *serving.Leader

@@ -18,7 +18,7 @@ import (
 // A short timeout is no solution: the attempt may only be slow, as in a tunnel or in a member's
 // handshake queue, and would then never succeed. So the client hedges. It lets the first attempt
 // run, starts more attempts beside it, and takes the first connection. The attempts share a
-// transport.Turns, so they usually cost the members only one handshake.
+// transport.HandshakeRace, so they usually cost the members only one handshake.
 
 // These times suit defaultLease, and shrink in proportion to a shorter lease.
 const (
@@ -96,8 +96,8 @@ func (l *memberLink) connect(ctx context.Context, race *transport.HandshakeRace,
 }
 
 // startAttempt starts an attempt, which sends itself to finished unless it is cancelled. It returns
-// nil if the Cell is closed. The transport waits for the goroutine, so that connect need not wait for
-// a Network that ignores its context.
+// nil if the Backend is closed. The transport waits for the goroutine, so that connect need not
+// wait for a Network that ignores its context.
 func (l *memberLink) startAttempt(race *transport.HandshakeRace, finished chan<- *connectAttempt) *connectAttempt {
 	ctx, cancel := context.WithCancel(l.ctx)
 	a := &connectAttempt{cancel: cancel}

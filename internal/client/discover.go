@@ -10,7 +10,7 @@ import (
 )
 
 // Machines are replaced, while a program's list of addresses stays the same. So the Client asks a
-// member that answers for the list of members. Members that no known address leads to get a link
+// member that responds for the list of members. Members that no known address leads to get a link
 // too. The Client believes only members of its own cell. whichcell.go explains how the addresses
 // are counted.
 
@@ -25,7 +25,7 @@ const discoverEveryFailures = 64
 const discoverPause = time.Second
 
 // shouldDiscover reports whether the latest failed dial should cause a request for the list of
-// members. The first requests come sooner than the later ones. The caller holds Cell.mu.
+// members. The first requests come sooner than the later ones. The caller holds Backend.mu.
 func (l *memberLink) shouldDiscover() bool {
 	n := l.dialFailures
 	return !l.retired && (n == 8 || n == 24 || n > 0 && n%discoverEveryFailures == 0)

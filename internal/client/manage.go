@@ -18,7 +18,7 @@ const noTimeout = 1 << 62
 // Manage sends an operator's call to the home.
 func (r *Backend) Manage(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
 	var a wire.MemberAnswer
-	var memberErr error // the last attempt's error, if a member answered with it
+	var memberErr error // the last attempt's error, if a member responded with it
 	payload := wire.KindManage.AppendMemberCall(nil, q)
 	readOnly := q.Op == wire.MemberList || q.Op == wire.MemberCheck
 	err := r.retry(ctx, nil, r.opts.MaxRetries, func(home *memberConn, uncertain bool) attemptResult {
@@ -45,7 +45,7 @@ func (r *Backend) Manage(ctx context.Context, q *wire.MemberCall) (*wire.MemberA
 	return &a, nil
 }
 
-// retryableManageErrors are a member's answers when the cell has not answered it yet, or when
+// retryableManageErrors are a member's responses when the cell has not responded to it yet, or when
 // another member must be asked.
 var retryableManageErrors = [...]error{
 	context.DeadlineExceeded, context.Canceled, transport.ErrNotBootstrapped, transport.ErrNotLeader,
@@ -54,7 +54,7 @@ var retryableManageErrors = [...]error{
 
 // classifyManageError returns the result of an attempt of Manage that got an error. Unlike a
 // command, an operator's call names the state that it wants, so repeating it is harmless. A
-// member's answer is therefore final, unless it says that the member is still waiting.
+// member's response is therefore final, unless it says that the member is still waiting.
 func (m *memberConn) classifyManageError(err error, readOnly, wasUncertain bool) attemptResult {
 	answer := remoteErrorOf(err)
 	is := func(what error) bool { return errors.Is(answer, what) }

@@ -41,8 +41,8 @@ func (v attemptResult) retryOverloadIf(retry bool) attemptResult {
 }
 
 // retry makes attempts, each at the current home, until one settles the call. It gives up when ctx
-// ends, when lost is closed (see cell.Cell.Propose), when the Cell is closed, or after retries more
-// attempts unless that is 0.
+// ends, when lost is closed (see cell.Cell.Propose), when the Backend is closed, or after retries
+// more attempts unless that is 0.
 func (r *Backend) retry(
 	ctx context.Context, lost <-chan struct{}, retries int, attempt func(c *memberConn, uncertain bool) attemptResult,
 ) error {
@@ -107,7 +107,7 @@ func (r *Backend) retry(
 	return fail(r.Explain(fmt.Errorf("%d attempts, the last one: %w", retries+1, last)))
 }
 
-// A member that answers with one of these errors has not begun to execute the call.
+// A member that responds with one of these errors has not begun to execute the call.
 var (
 	// permanentErrors are refusals that every member would repeat.
 	permanentErrors = [...]error{
@@ -123,13 +123,13 @@ var (
 	}
 )
 
-// classifyError returns the result of an attempt that got an error instead of an answer. readOnly
+// classifyError returns the result of an attempt that got an error instead of a response. readOnly
 // says that the call cannot have had an effect.
 //
-// Only the member's answer to this very call can prove that the call was not executed. Any other
+// Only the member's response to this very call can prove that the call was not executed. Any other
 // error, above all a broken stream, proves nothing: the command may be in the log by then. If such
 // an error counted as a refusal, the call's sequence number would go to the next command, which
-// would get this command's answer.
+// would get this command's response.
 func classifyError(err error, readOnly bool) attemptResult {
 	v := attemptResult{err: err}
 	if errors.Is(err, transport.ErrNotSent) {
@@ -155,9 +155,9 @@ func classifyRead(err error) attemptResult {
 	return classifyError(err, true)
 }
 
-// remoteErrorOf returns the error with which the member answered this very call, or nil if there is
-// none. It does not unwrap err, because the reason why a stream broke may be the answer to another
-// call.
+// remoteErrorOf returns the error with which the member responded to this very call, or nil if
+// there is none. It does not unwrap err, because the reason why a stream broke may be the response
+// to another call.
 func remoteErrorOf(err error) error {
 	if answer, ok := err.(*transport.RemoteError); ok {
 		return answer

@@ -9,6 +9,6 @@ const (
 	PoweredOff       // the machine died too, so nothing proves the death to others
 )
 
-// Mortal is a Network whose process can end. After that, Close of a dialled Client leaves its
+// Mortal is a Network whose process can end. After that, Close of a remote Client leaves its
 // sessions in the cell, as Hooks.Abrupt does for a node.
 type Mortal interface{ Death() Death }

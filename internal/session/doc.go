@@ -1,5 +1,5 @@
 // Package session is the holder's side of sessions and locks, for the Client of a Node and for a
-// dialled one alike. The root package checks arguments, and then calls this package.
+// remote Client alike. The root package checks arguments, and then calls this package.
 //
 //	set       the sessions of a Client, and which of them is the default session
 //	lost      sessions that have ended here, and that the cell may still have
@@ -8,14 +8,14 @@
 //	send      the commands of a session, and their window
 //	acquire   Lock calls, and how they wait
 //	lock      a granted lock, and its contexts
-//	release   how long a release waits for the cell, and how it goes on in the background
+//	release   how long a release waits for the cell, and how it continues in the background
 //	keeper    the goroutine that checks the clock and sends KeepAlives
 //	schedule  when the keeper does so; it is pure
 //
 // Package [holder] decides when a context ends. This package reads the clock for it, and cancels.
 //
 // A [Set] is made from a [Config], and reports changes to its [Listener]. Its goroutines are the
-// keeper, one KeepAlive, one opening of the default session, and the releases that go on in the
+// keeper, one KeepAlive, one opening of the default session, and the releases that continue in the
 // background. Close of the cell waits for all of them.
 //
 // Session.mu guards a session's Lease and the mutable fields of its locks. Set.mu guards the tables

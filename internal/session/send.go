@@ -16,7 +16,7 @@ import (
 // commandOverhead is what the encoding of most commands has besides names and contents. Others need room for more.
 const commandOverhead = 40
 
-// Send sends a command of this session, and waits for the state machine's answer. It fills in the
+// Send sends a command of this session, and waits for the state machine's response. It fills in the
 // command's session, sequence number and principal.
 func (s *Session) Send(ctx context.Context, c *command.Command) (command.Result, error) {
 	return s.send(ctx, c, false)
@@ -67,7 +67,7 @@ func (s *Session) takeTicket(ctx context.Context, urgent bool) (pace.Ticket, err
 	return t, err
 }
 
-// propose sends a command under the ticket's number, until the cell has room for its answer.
+// propose sends a command under the ticket's number, until the cell has room for its response.
 func (s *Session) propose(ctx context.Context, t pace.Ticket, c *command.Command, urgent bool) (command.Result, error) {
 	cfg := &s.set.cfg
 	if err := cfg.Admit(ctx, *c); err != nil {
@@ -108,8 +108,9 @@ func (s *Session) propose(ctx context.Context, t pace.Ticket, c *command.Command
 				return r, fail(fault.ErrSessionExpired)
 			}
 		case command.WindowFull:
-			// The cell keeps as many bytes of this session's answers as it will. This copy was not executed; once other
-			// calls of the session have their answers there is room again, and the next copy says so.
+			// The cell keeps as many bytes of this session's responses as it will. This copy was not
+			// executed; once other calls of the session have their responses there is room again, and the
+			// next copy says so.
 			full = true
 			select {
 			case <-s.window.Past(c.AckedBelow): // for the lowest open number there is always room, so this comes

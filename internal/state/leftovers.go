@@ -10,7 +10,7 @@ import (
 // command is executed, so the time of a command must not grow with the size of a session. The end
 // of a session frees all its locks and places in queues at once. It also removes the session's
 // ephemeral entries and handles, if they are few. If they are many, all of them remain as
-// leftovers. The cell leader then removes the leftovers in steps (ClearLeftovers).
+// leftovers. The Raft leader then removes the leftovers in steps (ClearLeftovers).
 //
 // Until it is removed, a leftover is an ordinary entry, as if its session had lived a moment
 // longer: it can be read, it is listed and counted, and its Deleted event has not been sent. But no

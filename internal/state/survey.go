@@ -30,8 +30,8 @@ type LockSummary struct {
 	First    uint64 // revision of the oldest waiting Lock command; 0 if nobody waits
 }
 
-// These constants limit the size of a Survey. Elections have their own limit, because they last for
-// ever and always have waiters, so they would crowd out the other locks.
+// These constants limit the size of a Survey. Elections have their own limit, because they last
+// forever and always have waiters, so they would crowd out the other locks.
 const (
 	surveyLocksMax     = 100 // locks of all kinds
 	surveyElectionsMax = 30

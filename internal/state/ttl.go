@@ -8,8 +8,8 @@ import (
 
 // This file implements files with a TTL. Such a file must not be removed before its TTL has passed,
 // counted from the command that created it; otherwise a user might, for example, pay twice. The
-// state machine has no clock, and a new cell leader does not know when a file was created. So while
-// such files exist, the state keeps the cell's time in milliseconds, which cell leaders advance
+// state machine has no clock, and a new Raft leader does not know when a file was created. So while
+// such files exist, the state keeps the cell's time in milliseconds, which Raft leaders advance
 // with PassTime commands:
 //
 //   - A new file has no end time. It gets one from the first PassTime whose leader had seen the
@@ -20,7 +20,7 @@ import (
 //     time, or none yet.
 //
 // So a duplicate or late PassTime removes nothing too early. argument.go shows that a change of the
-// cell leader does not either.
+// Raft leader does not either.
 //
 // Writing to a file does not change its end time. A file whose lock is held stays, and is checked
 // again after lockedFileDelay.

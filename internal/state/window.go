@@ -2,22 +2,22 @@ package state
 
 import "slices"
 
-// answerWindow holds the answers to a session's commands that the client has not acknowledged.
+// answerWindow holds the responses to a session's commands that the client has not acknowledged.
 //
 // The window is copied in each batch that has commands of its session, and the copies share their
-// arrays. New answers are written only beyond the part that a published copy can see. This is safe
-// as long as only one writer continues from a copy; see session.clone.
+// arrays. New responses are written only beyond the part that a published copy can see. This is
+// safe as long as only one writer continues from a copy; see session.clone.
 type answerWindow struct {
-	acked   uint64   // commands below this sequence have been answered and acknowledged
-	answers []answer // answers to the commands from acked on, sorted by sequence number
-	bytes   int      // total size of the encoded answers
+	acked   uint64   // commands below this sequence have a response that was acknowledged
+	answers []answer // responses to the commands from acked on, sorted by sequence number
+	bytes   int      // total size of the encoded responses
 
 	shared     int    // answers[:shared] may be seen by readers
-	ackedBytes int    // bytes of acknowledged answers that the array still keeps alive
-	buffer     []byte // append-only buffer that holds the bytes of small answers
+	ackedBytes int    // bytes of acknowledged responses that the array still keeps alive
+	buffer     []byte // append-only buffer that holds the bytes of small responses
 }
 
-// answer is the encoded result of a command, kept to answer duplicates of that command.
+// answer is the encoded result of a command, kept to respond to duplicates of that command.
 type answer struct {
 	seq uint64
 	raw []byte
@@ -30,17 +30,17 @@ type batch struct{ writer *writer }
 // writer identifies a Machine by its address.
 type writer struct{ _ byte }
 
-// The limits of an answer window are checked before a command is executed, so one answer may exceed
-// the limit on bytes. The limits never block the lowest unacknowledged command: while it waits, no
-// later command can be acknowledged to make room. Waiting Lock commands are kept in the lock's
-// queue, not in the window.
+// The limits of an answerWindow are checked before a command is executed, so one response may
+// exceed the limit on bytes. The limits never block the lowest unacknowledged command: while it
+// waits, no later command can be acknowledged to make room. Waiting Lock commands are kept in the
+// lock's queue, not in the window.
 const (
 	windowMax         = 1024    // most unacknowledged commands of a session
-	windowBytesMax    = 1 << 20 // most bytes of unacknowledged answers
-	answerBufferBytes = 384     // size of a buffer for small answers; holds about ten
+	windowBytesMax    = 1 << 20 // most bytes of unacknowledged responses
+	answerBufferBytes = 384     // size of a buffer for small responses; holds about ten
 
-	// ackedBytesMax is how many bytes of acknowledged answers a window may keep alive. If the
-	// unacknowledged answers are larger, their size is the limit.
+	// ackedBytesMax is how many bytes of acknowledged responses a window may keep alive. If the
+	// unacknowledged responses are larger, their size is the limit.
 	ackedBytesMax = 4096
 )
 
@@ -75,7 +75,8 @@ func (w *answerWindow) findAnswer(seq uint64) (int, bool) {
 	})
 }
 
-// acknowledge drops the answers below seq. A seq that is not above the previous one has no effect.
+// acknowledge drops the responses below seq. A seq that is not above the previous one has no
+// effect.
 func (w *answerWindow) acknowledge(seq uint64) {
 	if seq <= w.acked {
 		return
@@ -92,7 +93,8 @@ func (w *answerWindow) acknowledge(seq uint64) {
 	}
 }
 
-// remember stores a copy of the encoded answer to the command seq, replacing any earlier answer.
+// remember stores a copy of the encoded response to the command seq, replacing any earlier
+// response.
 func (w *answerWindow) remember(seq uint64, result []byte) {
 	if seq < w.acked {
 		return
@@ -111,7 +113,7 @@ func (w *answerWindow) remember(seq uint64, result []byte) {
 	}
 }
 
-// reallocate copies the answers into a new, larger array that no reader shares.
+// reallocate copies the responses into a new, larger array that no reader shares.
 func (w *answerWindow) reallocate() {
 	w.answers = append(make([]answer, 0, 2*len(w.answers)+4), w.answers...)
 	w.shared, w.ackedBytes = 0, 0

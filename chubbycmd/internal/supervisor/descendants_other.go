@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// bootTime reads the wall clock, which all processes share. If the clock is set back, a program
+// bootTime reads the wall clock, which all processes share. If the clock jumps backwards, a program
 // whose holder has stalled runs longer.
 func bootTime() time.Duration { return time.Duration(time.Now().UnixNano()) }
 

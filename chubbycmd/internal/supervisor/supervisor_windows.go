@@ -85,7 +85,7 @@ func (l *Program) Signal(s syscall.Signal) {
 // Kill kills the program and all processes that it has started.
 func (l *Program) Kill() { windows.TerminateJobObject(l.job, codeFailed) }
 
-// Done is closed when the program has ended.
+// Done is closed when the program has exited.
 func (l *Program) Done() <-chan struct{} { return l.done }
 
 // Wait waits until Done is closed, and returns the program's exit code. After an error that code is

@@ -17,7 +17,7 @@ func CurrentBubble() Bubble {
 	return Bubble(bubblePattern.Find(text[:runtime.Stack(text, false)]))
 }
 
-// Hang is the goroutine that most likely keeps a bubble's test from going on.
+// Hang is the goroutine that most likely keeps a bubble's test from continuing.
 type Hang struct {
 	State string // in the runtime's words, such as "IO wait"
 	Stack Stack

@@ -16,7 +16,7 @@
 // backup: the witness would forget who has the newest writes.
 //
 // The API server must run on other machines than the two nodes. If it fails together with one of
-// them, the other node cannot go on.
+// them, the other node cannot continue.
 package kubewitness
 
 import (
@@ -51,9 +51,9 @@ type Options struct {
 	Namespace string
 	// Server is the URL of the API server. The default is the one that the pod belongs to.
 	Server string
-	// TokenFile and CAFile have the token to send, and the authority of the server's certificate.
-	// The defaults are the files of the pod's service account. Both are read again when they are
-	// needed, because Kubernetes renews them.
+	// TokenFile and CAFile have the token to send, and the CA of the server's certificate. The
+	// defaults are the files of the pod's service account. Both are read again when they are needed,
+	// because Kubernetes renews them.
 	TokenFile, CAFile string
 	_                 struct{}
 }
@@ -228,8 +228,8 @@ func (r *Register) getConfigMap(ctx context.Context) (configMap, error) {
 	return r.decodeConfigMap(a)
 }
 
-// decodeConfigMap returns the ConfigMap in an answer. It fails if there is none, which exposes a
-// server that answers every request with success.
+// decodeConfigMap returns the ConfigMap in a response. It fails if there is none, which exposes a
+// server that responds to every request with success.
 func (r *Register) decodeConfigMap(a *rest.Answer) (m configMap, err error) {
 	if json.Unmarshal(a.Body, &m) != nil || m.Kind != "ConfigMap" || m.Metadata.ResourceVersion == "" {
 		return m, fmt.Errorf("%v: the answer of %s is no ConfigMap; is this the API server?", r, r.opts.Server)
@@ -253,15 +253,15 @@ func (r *Register) sendRequest(ctx context.Context, method, path string, body []
 	return rest.Do(r.client, q)
 }
 
-// apiStatus is the body of an error answer of the API server.
+// apiStatus is the body of an error response of the API server.
 type apiStatus struct{ Reason, Message string }
 
 func parseAPIStatus(a *rest.Answer) (s apiStatus) {
-	_ = json.Unmarshal(a.Body, &s) // the answer may come from another server
+	_ = json.Unmarshal(a.Body, &s) // the response may come from another server
 	return s
 }
 
-// refusalError returns the error for an answer that refuses op, with advice where there is any.
+// refusalError returns the error for a response that refuses op, with advice where there is any.
 func (r *Register) refusalError(op string, a *rest.Answer) error {
 	advice := ""
 	switch a.Status {

@@ -12,8 +12,8 @@ import (
 // Line simulates a bad connection. It returns the address of a TCP proxy for the server at addr,
 // which is host:port or the path of a Unix socket. One time in thirty, the proxy breaks the
 // connection instead of passing on the data that it has read. If the data was a request, the server
-// never sees it. If it was an answer, the client does not learn what the server has done. The proxy
-// ends with the test.
+// never sees it. If it was a response, the client does not learn what the server has done. The
+// proxy ends with the test.
 func Line(t *testing.T, addr string) string {
 	t.Helper()
 	network := "tcp"

@@ -4,7 +4,7 @@
 //		witnesstest.Test(t, func() witnesstest.Register { return newClient(t) })
 //	}
 //
-// Run it against the real store. A witness decides which of two nodes goes on when they cannot
+// Run it against the real store. A witness decides which of two nodes continues when they cannot
 // reach each other, so a store that lets two writers win, or goes back to an older value, splits
 // the cell.
 package witnesstest
@@ -36,7 +36,7 @@ const testTimeout = 2 * time.Minute
 
 // Test checks all that a witness needs: see [Race], and the rules in the comments of [Register].
 // Each call of open returns another client of the same register, as another process would have. The
-// register must be empty at first, and the store must answer without errors.
+// register must be empty at first, and the store must respond without errors.
 func Test(t *testing.T, open func() Register) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)

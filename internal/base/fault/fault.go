@@ -37,28 +37,28 @@ var (
 	ErrLagged         = errors.New("events lost")
 )
 
-// RestartableError wraps a fatal error that a restart of the process cures, whatever the wrapped error is.
-// It is for nodes without a disk, which start again as a new node.
+// RestartableError wraps a fatal error that a restart of the process fixes, whatever the wrapped
+// error is. It is for nodes without a disk, which restart as a new node.
 type RestartableError struct {
 	Err  error
 	Cure string // what the operator should do; a node that rejoins by itself logs only Err
 }
 
-func (p RestartableError) Error() string {
-	if p.Cure == "" {
-		return p.Err.Error()
+func (e RestartableError) Error() string {
+	if e.Cure == "" {
+		return e.Err.Error()
 	}
-	return p.Err.Error() + "; " + p.Cure
+	return e.Err.Error() + "; " + e.Cure
 }
 
-func (p RestartableError) Unwrap() error { return p.Err }
+func (e RestartableError) Unwrap() error { return e.Err }
 
 // ErrNotElected is exported by package chubby under the same name. It never crosses the wire: each
 // client derives it from the state of the lock.
 var ErrNotElected error = notElectedError{}
 
 // notElectedError also matches ErrNoLeader, for programs that test the error of Leader for that,
-// and ErrNotFound, which shows that the cell has answered.
+// and ErrNotFound, which shows that the cell has responded.
 type notElectedError struct{}
 
 func (notElectedError) Error() string {

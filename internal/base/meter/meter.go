@@ -21,7 +21,7 @@ var bucketBounds = [...]time.Duration{
 	time.Second, 2500 * time.Millisecond, 10 * time.Second,
 }
 
-// Histogram is a histogram of how long something took.
+// Histogram records the distribution of how long something took.
 type Histogram struct {
 	counts [len(bucketBounds) + 1]atomic.Uint64 // the last bucket counts durations above all bounds
 	sum    atomic.Int64

@@ -1,10 +1,10 @@
 // Package notice limits how often the log says a thing, so that repeated lines do not bury the
 // important ones.
 //
-// A condition that lasts is a [State]. It is logged when it begins, after 1 and 10 minutes, each
-// hour, and when it ends. A change, such as that of the cell leader, is logged each time, within a
-// [Budget]. Every other message passes a [Limit], which lets the same line through once a minute
-// and says how many it suppressed. The package itself writes no line.
+// A condition that lasts is a [Condition]. It is logged when it begins, after 1 and 10 minutes,
+// each hour, and when it ends. A change, such as that of the Raft leader, is logged each time,
+// within a [Budget]. Every other message passes a [Limit], which lets the same line through once a
+// minute and says how many it suppressed. The package itself writes no line.
 package notice
 
 import (
@@ -40,9 +40,9 @@ func (b *Budget) Take(now time.Time) bool {
 	return true
 }
 
-// Condition decides when to log a lasting condition, such as a silent member. Its owner checks the
-// condition from time to time and calls Lasts or Ends. The zero value is a condition that has not
-// begun. It belongs to one goroutine.
+// Condition decides when to log a lasting condition, such as an unreachable member. Its owner
+// checks the condition from time to time and calls Lasts or Ends. The zero value is a condition
+// that has not begun. It belongs to one goroutine.
 type Condition struct {
 	logged    bool
 	lasted    time.Duration

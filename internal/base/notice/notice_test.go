@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// play checks a State once a second for the given duration, and returns the times at which the
-// State asked for a log line.
+// play checks a Condition once a second for the given duration, and returns the times at which the
+// Condition asked for a log line.
 func play(s *Condition, from time.Time, lasts time.Duration) (told []time.Duration) {
 	for d := 2 * time.Second; d <= lasts; d += time.Second {
 		if s.Lasts(from.Add(d), d) {

@@ -37,7 +37,7 @@ const (
 	overloadWait = 250 * time.Millisecond
 	// rateSampleMin is how long the cell's rate must be measured before it is used.
 	rateSampleMin = 100 * time.Millisecond
-	// stallMin is the gap between two answers above which the cell counts as stalled, as in an
+	// stallMin is the gap between two responses above which the cell counts as stalled, as in an
 	// election. Such a gap is left out of the rate.
 	stallMin = 500 * time.Millisecond
 	// rateSampleMax is how far back the measurement of the cell's rate reaches.
@@ -78,7 +78,7 @@ func (c *overloadDetector) endMeasurement() {
 	c.since, c.elapsed, c.served = time.Time{}, 0, 0
 }
 
-// recordServed counts n calls that the cell has answered towards the measured rate.
+// recordServed counts n calls that the cell has responded towards the measured rate.
 func (c *overloadDetector) recordServed(n int) {
 	if c.since.IsZero() {
 		return
@@ -95,7 +95,7 @@ func (c *overloadDetector) recordServed(n int) {
 }
 
 // Calls counts the calls in flight, wherever they wait, and refuses new ones under overload. A Node
-// has one for all its callers, including dialled Clients. Each dialled Client has its own too.
+// has one for all its callers, including remote Clients. Each remote Client has its own too.
 type Calls struct {
 	mu struct {
 		sync.Mutex
@@ -103,19 +103,19 @@ type Calls struct {
 		overload overloadDetector
 		busy     uint64 // calls that were refused at once
 
-		// share is a dialled Client's estimate of how many calls its member accepts at a time. It
-		// is 0 if the member has refused nothing lately.
+		// share is a remote Client's estimate of how many calls its member accepts at a time. It is 0 if
+		// the member has refused nothing lately.
 		share   float64
 		refused time.Time // when the member last refused a call
 	}
 }
 
 const (
-	// shareMin is how many calls a dialled Client may always have in flight, so that a Client that
+	// shareMin is how many calls a remote Client may always have in flight, so that a Client that
 	// comes late gets its share of a busy member too.
 	shareMin = 32
-	// shareGrowth is added to a Client's share for each answered call. The extra calls find out
-	// whether the member accepts more.
+	// shareGrowth is added to a Client's share for each call that gets a response. The extra calls
+	// find out whether the member accepts more.
 	shareGrowth = 1. / 16
 )
 
@@ -149,8 +149,8 @@ func (c *Calls) Busy() uint64 {
 	return c.mu.busy
 }
 
-// Serve records that the cell has answered a call. It is not called for an abandoned call, which
-// says nothing about the cell's rate.
+// Serve records that the cell has responded to a call. It is not called for an abandoned call,
+// which says nothing about the cell's rate.
 func (c *Calls) Serve() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -11,12 +11,12 @@ import (
 )
 
 // Window assigns the sequence numbers of a session, and tracks the number below which all commands
-// are answered. If the window is full, calls wait in the order of their arrival. Urgent calls,
+// have a response. If the window is full, calls wait in the order of their arrival. Urgent calls,
 // which release something, go first.
 type Window struct {
 	mu struct {
 		sync.Mutex
-		base    uint64          // the lowest open number; all below are answered or abandoned
+		base    uint64          // the lowest open number; all below have a response or are abandoned
 		next    uint64          // the next new number to assign
 		open    [WindowMax]bool // by number modulo WindowMax, for base <= number < next
 		unused  []uint64        // numbers to reuse; those below base are skipped
@@ -25,8 +25,8 @@ type Window struct {
 	}
 }
 
-// WindowMax bounds the commands of a session that are not answered yet; the state machine keeps as
-// many answers.
+// WindowMax bounds the commands of a session that have no response yet; the state machine keeps as
+// many responses.
 const WindowMax = 1024
 
 // Ticket is one open sequence number.
@@ -91,7 +91,7 @@ func (w *Window) assignNumber() (seq uint64, ok bool) {
 	return seq, true
 }
 
-// Acked returns the sequence number below which all commands are answered.
+// Acked returns the sequence number below which all commands have a response.
 func (w *Window) Acked() uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -118,7 +118,7 @@ func (w *Window) Past(acked uint64) <-chan struct{} {
 //
 // The number of a refused command is reused, since no copy of that command exists. Under overload
 // most commands are refused. Their numbers would otherwise use up the window while the oldest call
-// waits for its answer, and later calls would wait for the window only to be refused.
+// waits for its response, and later calls would wait for the window only to be refused.
 func (t Ticket) End(err error) {
 	t.release(errors.Is(err, fault.ErrOverloaded) && !errors.Is(err, fault.ErrUncertain))
 }

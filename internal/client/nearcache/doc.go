@@ -1,9 +1,9 @@
-// Package nearcache answers reads from memory. The answers are linearizable, as if the cell leader
+// Package nearcache serves reads from memory. The responses are linearizable, as if the Raft leader
 // had been asked. The package runs the reader's side of the protocol in internal/protocol/cache,
-// where the argument stands.
+// which has the argument.
 //
-// It owns the link to the cell leader: the choice of the peer, the lease, and the poll for entries
-// to drop. It has two users, dialled Clients and members of the cell. [Leader] and [Config] hide
+// It owns the link to the Raft leader: the choice of the peer, the lease, and the poll for entries
+// to drop. It has two users, remote Clients and members of the cell. [Leader] and [Config] hide
 // their differences: how the leader is found and asked, how long a lease is, and where the contents
 // of an entry come from.
 package nearcache

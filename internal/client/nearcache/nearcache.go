@@ -20,14 +20,14 @@ import (
 // Cache holds the entries that one Client or member has in memory. All methods are safe for
 // concurrent use.
 //
-//	Look         answers from memory
-//	Fill         asks the cell leader, which registers the entry; else the caller reads another way
+//	Look         responds from memory
+//	Fill         asks the Raft leader, which registers the entry; else the caller reads another way
 //	run          one goroutine: finds the leader, and polls it for entries to drop
 //	  renewLoop    another goroutine: renews the lease while the cache is used
 type Cache struct {
 	cfg         Config
 	store       *cache.Store
-	link        atomic.Pointer[leaderLink] // the current link to the cell leader, or nil
+	link        atomic.Pointer[leaderLink] // the current link to the Raft leader, or nil
 	used        atomic.Bool                // the cache was read since renewLoop last checked
 	running     atomic.Bool
 	leaseLength atomic.Int64 // length of the latest lease, as a time.Duration
@@ -47,7 +47,7 @@ type Config struct {
 
 	Life  context.Context
 	TryGo func(f func()) bool
-	// Find waits for a route to the cell leader.
+	// Find waits for a route to the Raft leader.
 	Find func(ctx context.Context) (Leader, error)
 }
 
@@ -58,12 +58,12 @@ type Leader interface {
 	Stands() bool
 	// Ask fills in the call's Session and sends the call to the leader. An error other than the
 	// context's or ErrOverloaded means that this route no longer works. k is KindCacheFill,
-	// KindCacheRenew or KindCachePoll. The answer has Lasts. The answer to a fill also has the
+	// KindCacheRenew or KindCachePoll. The response has Lasts. The response to a fill also has the
 	// entry, read after it was registered.
 	Ask(ctx context.Context, k wire.Kind, c wire.CacheCall) (wire.CacheAnswer, error)
 }
 
-// leaderLink is the cache's connection to one cell leader.
+// leaderLink is the cache's connection to one Raft leader.
 type leaderLink struct {
 	leader Leader
 	peer   uint64 // the number by which the cache.Store knows this link
@@ -74,7 +74,7 @@ const (
 	// renewalsPerLease is how often a lease is renewed within its length, so that one renewal may
 	// be lost.
 	renewalsPerLease = 3
-	// The backoff between searches for the cell leader doubles between these bounds.
+	// The backoff between searches for the Raft leader doubles between these bounds.
 	minSearchBackoff = 20 * time.Millisecond
 	maxSearchBackoff = 500 * time.Millisecond
 	// maxMissedRenewals is how many renewals in a row may time out. At the next one the cache
@@ -89,7 +89,7 @@ func New(c Config) *Cache {
 	return k
 }
 
-// Look answers from memory. The clock is read after the store: see cache.Store.Get.
+// Look responds from memory. The clock is read after the store: see cache.Store.Get.
 func (k *Cache) Look(path string) (command.Entry, bool) {
 	e, until, ok := k.store.Get(path)
 	if !ok || k.cfg.Clock.Boot() >= until {
@@ -105,8 +105,8 @@ func (k *Cache) Look(path string) (command.Entry, bool) {
 // Asks reports whether a Fill of path is in flight.
 func (k *Cache) Asks(path string) bool { return k.store.Asked(path) }
 
-// Fill asks the cell leader for an entry, and caches the answer if the leader allows it. It reports
-// false if the caller must read the entry in another way.
+// Fill asks the Raft leader for an entry, and caches the response if the leader allows it. It
+// reports false if the caller must read the entry in another way.
 func (k *Cache) Fill(ctx context.Context, path string) (wire.Answer, bool) {
 	k.used.Store(true)
 	if !k.running.Load() && k.running.CompareAndSwap(false, true) && !k.cfg.TryGo(k.run) {
@@ -142,7 +142,7 @@ func leaseOf(g *wire.CacheAnswer) cache.Lease { return cache.Lease{Term: g.Term,
 
 func (k *Cache) lease() time.Duration { return time.Duration(k.leaseLength.Load()) }
 
-// callLeader sends one call to the leader, and records a lease that the answer grants. The lease
+// callLeader sends one call to the leader, and records a lease that the response grants. The lease
 // counts from the time of sending.
 func (k *Cache) callLeader(
 	ctx context.Context, l *leaderLink, kind wire.Kind, h cache.Report, path string,
@@ -161,7 +161,7 @@ func (k *Cache) callLeader(
 	return g, err
 }
 
-// run finds the cell leader and polls it, and finds it again when the link fails. It returns when
+// run finds the Raft leader and polls it, and finds it again when the link fails. It returns when
 // Config.Life ends or, with Config.Rests, when the cache is unused.
 func (k *Cache) run() {
 	defer k.running.Store(false)
@@ -181,8 +181,8 @@ func (k *Cache) run() {
 	}
 }
 
-// pollLeader finds the cell leader, and polls it for invalidations until the link fails. It reports
-// whether the leader ever answered.
+// pollLeader finds the Raft leader, and polls it for invalidations until the link fails. It reports
+// whether the leader ever responded.
 func (k *Cache) pollLeader(ctx context.Context) (answered bool) {
 	leader, err := k.cfg.Find(ctx)
 	if err != nil {

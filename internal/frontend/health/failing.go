@@ -18,7 +18,7 @@ const (
 	// connection times out and another is refused.
 	usualTimeout = time.Minute
 	// workingTerm is how long a term must last before its failure is only advice. Otherwise one
-	// database error a night would keep a cell DEGRADED for ever.
+	// database error a night would keep a cell DEGRADED forever.
 	workingTerm = time.Hour
 )
 

@@ -6,7 +6,7 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// slowestAnswer returns the slowest answer that any node reports, or 0 if members answer fast.
+// slowestAnswer returns the slowest response that any node reports, or 0 if members respond fast.
 func (s *survey) slowestAnswer() (slowest time.Duration) {
 	for _, n := range s.nodes {
 		slowest = max(slowest, n.Slow.Answer)
@@ -14,8 +14,8 @@ func (s *survey) slowestAnswer() (slowest time.Duration) {
 	return slowest
 }
 
-// findSlowAnswers reports that members answer slowly. One node cannot tell a long line from another
-// member that is slow, but the answers of all nodes together can.
+// findSlowAnswers reports that members respond slowly. One node cannot tell a slow connection from
+// another member that is slow, but the responses of all nodes together can.
 func (s *survey) findSlowAnswers() []Finding {
 	slowest := s.slowestAnswer()
 	if slowest == 0 {

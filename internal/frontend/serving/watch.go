@@ -92,7 +92,7 @@ func (w *electionWatcher) publishState(l Leader, leadership Want) {
 	w.notify(l)
 }
 
-// Silence is how long a sender waits for more of an answer from a leader that was replaced. The
+// Silence is how long a sender waits for more of a response from a leader that was replaced. The
 // rest may be on its way, but a frozen machine sends nothing and closes nothing.
 const Silence = time.Second
 

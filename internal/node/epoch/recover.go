@@ -20,9 +20,9 @@ type Consent func(self raft.ServerID, conf raft.Configuration) error
 
 // Recover makes the node in a store the only member of its cell. It keeps all log entries,
 // committed or not, because the members that knew which were committed are gone. An uncommitted
-// entry does no harm: its caller got no certain answer, and the sessions that could retry end with
-// the epoch. raft's own RecoverCluster is not used: it skips snapshots that it cannot read, and its
-// steps are not atomic.
+// entry does no harm: its caller got no certain response, and the sessions that could retry end
+// with the epoch. raft's own RecoverCluster is not used: it skips snapshots that it cannot read,
+// and its steps are not atomic.
 //
 // If Recover fails or the process dies, the node is unchanged, and Recover can be called again. c
 // says where the store is and, with AnyIdentity, that it may belong to any node. If consent is not

@@ -17,9 +17,10 @@ const (
 	// maxCountedElections bounds the elections whose leaders are counted at the same time.
 	maxCountedElections = 1000
 
-	// The cards of an election are shown if one listing holds them, as for the candidates themselves.
-	maxSurveyedCards     = 8192
-	maxSurveyedCardBytes = 1 << 20
+	// The registrations of an election are shown if one listing holds them, as for the candidates
+	// themselves.
+	maxSurveyedRegistrations     = 8192
+	maxSurveyedRegistrationBytes = 1 << 20
 )
 
 // leaderCounts counts the new leaders of each election in the last flapMinutes.
@@ -35,7 +36,7 @@ func (c *leaderCounts) advance(now time.Time) {
 	if minute == c.minute {
 		return
 	}
-	if minute < c.minute || minute-c.minute >= flapMinutes { // also if the clock was set back
+	if minute < c.minute || minute-c.minute >= flapMinutes { // also if the clock jumped backwards
 		c.byPath = nil
 	}
 	maps.DeleteFunc(c.byPath, func(_ string, counts *[flapMinutes]int32) bool {
@@ -90,7 +91,7 @@ func (m *Monitor) surveyElections(s *Survey, root *state.State) {
 		if !l.Election || !root.Public(dir) {
 			continue
 		}
-		files, more, _ := root.ListPart("*", dir, "", maxSurveyedCards, maxSurveyedCardBytes)
+		files, more, _ := root.ListPart("*", dir, "", maxSurveyedRegistrations, maxSurveyedRegistrationBytes)
 		if len(files) == 0 || more {
 			continue
 		}

@@ -12,12 +12,12 @@ type Kind uint8
 
 // The kinds of events, and the meaning of an Event's fields for each kind.
 const (
-	// Led means that the member in Who became cell leader after the member in Before. Lasted is how
+	// Led means that the member in Who became Raft leader after the member in Before. Lasted is how
 	// long the cell had no leader.
 	Led Kind = iota + 1
 	// Leaderless means that the cell has no leader. Before is its last leader.
 	Leaderless
-	// Silent means that the member in Who does not answer the cell leader.
+	// Silent means that the member in Who does not respond to the Raft leader.
 	Silent
 	// Expired means that the lease of the session in Who ran out. Locks is the number of locks that
 	// the session lost, and Path is the first of them.
@@ -25,7 +25,7 @@ const (
 	// Elected means that the session in Who won the election at Path. Before is the previous
 	// winner, or "".
 	Elected
-	// Crashed is like Expired, but the session ended because its process had ended.
+	// Crashed is like Expired, but the session ended because its process had exited.
 	Crashed
 )
 

@@ -11,12 +11,12 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// logSilenceAfter is how long a member must be silent before the log says so. A restart of its
+// logSilenceAfter is how long a member must be unreachable before the log says so. A restart of its
 // process takes less time.
 const logSilenceAfter = 2 * time.Second
 
-// memberLogger logs which members are silent, and which joined, left or got a vote. Only the cell
-// leader logs, but every node keeps the list of members, so that a new leader knows what has
+// memberLogger logs which members are unreachable, and which joined, left or got a vote. Only the
+// Raft leader logs, but every node keeps the list of members, so that a new leader knows what has
 // changed. Only the goroutine of Run uses a memberLogger.
 type memberLogger struct {
 	*Monitor
@@ -59,8 +59,8 @@ func (w *memberLogger) checkMembers() {
 	}
 }
 
-// forgetAllBut drops the record of silence of every member that is not in keep, and closes its
-// Silent event.
+// forgetAllBut forgets that a member was unreachable, and closes its Silent event, for every member
+// that is not in keep.
 func (w *memberLogger) forgetAllBut(keep []raft.Server) {
 	for id := range w.silenceLogs {
 		if !slices.ContainsFunc(keep, func(s raft.Server) bool { return s.ID == id }) {
@@ -70,7 +70,8 @@ func (w *memberLogger) forgetAllBut(keep []raft.Server) {
 	}
 }
 
-// logSilence logs when a member falls silent or answers again. d is the time since its last answer.
+// logSilence logs when a member becomes unreachable or responds again. d is the time since its last
+// response.
 func (w *memberLogger) logSilence(server raft.ServerID, now time.Time, d time.Duration, tolerated int) {
 	if w.silenceLogs[server] == nil {
 		w.silenceLogs[server] = new(notice.Condition)
@@ -135,8 +136,8 @@ func (w *memberLogger) logChanges(before, after []raft.Server, tolerated int) {
 }
 
 // replacedBy returns the cause of a disk's replacement, for the log. The cell replaces a disk by
-// itself when the disk was silent for AutoReplace. It does so sooner only if an operator asks, or
-// if members have no disks and the process was restarted.
+// itself when the disk was unreachable for AutoReplace. It does so sooner only if an operator asks,
+// or if members have no disks and the process was restarted.
 func (w *memberLogger) replacedBy(old raft.ServerID) string {
 	after, silence := w.config.AutoReplace, w.silenceLogs[old]
 	if after > 0 && silence != nil && silence.For() >= after-2*checkInterval {

@@ -17,7 +17,7 @@ const (
 
 // Queue passes log lines to the program's handler in a goroutine of its own, so that the writer of
 // a line never waits for the program's code. A handler may hang, for example on a disk or a network
-// that does not answer. Even then, leases must be renewed and contexts must end in time.
+// that does not respond. Even then, leases must be renewed and contexts must end in time.
 //
 // The Queue holds at most 1,000 lines. While it is full, it drops new lines, and later logs their
 // number. The goroutine lives only while there are lines, and [Queue.Flush] waits for it.
@@ -41,9 +41,8 @@ type logLine struct {
 	record  slog.Record
 }
 
-// NewLogger returns the logger that a Node or a dialled Client uses instead of the program's
-// logger, and the queue between the two. The returned logger limits repeated lines; see
-// notice.Limit.
+// NewLogger returns the logger that a Node or a remote Client uses instead of the program's logger,
+// and the queue between the two. The returned logger limits repeated lines; see notice.Limit.
 func NewLogger(log *slog.Logger) (*Queue, *slog.Logger) {
 	q, log := newQueue(log)
 	return q, notice.NewLimit(log)
@@ -58,7 +57,7 @@ func newQueue(log *slog.Logger) (*Queue, *slog.Logger) {
 	return q, slog.New(queueHandler{q, func() slog.Handler { return q.handler }})
 }
 
-// refreshLevel asks the program's handler whether it takes lines below INFO, and caches the answer.
+// refreshLevel asks the program's handler whether it takes lines below INFO, and caches the result.
 func (q *Queue) refreshLevel() {
 	if q.stopped.Load() {
 		return
@@ -146,7 +145,7 @@ type queueHandler struct {
 	handler func() slog.Handler
 }
 
-// Enabled answers without calling the program's handler. Below INFO it uses the cached level, which
+// Enabled decides without calling the program's handler. Below INFO it uses the cached level, which
 // is refreshed at most once a second. Lines of INFO and above are filtered when they are written.
 func (h queueHandler) Enabled(_ context.Context, level slog.Level) bool {
 	if level >= slog.LevelInfo {

@@ -17,7 +17,7 @@ const (
 	maxLoggedPaths = 3 // the log line of an expired session names this many of its locks
 )
 
-// Applied counts and records expired sessions and elections. On the cell leader it also logs the
+// Applied counts and records expired sessions and elections. On the Raft leader it also logs the
 // expired sessions; see member.Listener. It visits each event once, and does more work only for the
 // few events that get a log line or a place in the history.
 func (m *Monitor) Applied(b member.Batch) {

@@ -9,7 +9,7 @@ import (
 	"github.com/chubbygo/chubby/internal/base/notice"
 )
 
-// SlowCause is what makes answers slow, as far as one node can tell.
+// SlowCause is what makes responses slow, as far as one node can tell.
 type SlowCause string
 
 // The causes. chubby.SlowCause explains them.
@@ -19,7 +19,7 @@ const (
 	SlowRemote  SlowCause = "remote"
 )
 
-// Slowness says that members answer slowly. It is zero while they do not. chubby.Slowness explains
+// Slowness says that members respond slowly. It is zero while they do not. chubby.Slowness explains
 // the fields.
 type Slowness struct {
 	Answer, Scheduler time.Duration
@@ -27,7 +27,7 @@ type Slowness struct {
 	NearLimit         bool
 }
 
-// Explain returns the cause and its cure in words.
+// Explain returns the cause and its fix in words.
 func (s Slowness) Explain() (cause, cure string) {
 	switch s.Cause {
 	case SlowProcess:
@@ -41,8 +41,8 @@ func (s Slowness) Explain() (cause, cure string) {
 }
 
 const (
-	// Answers are slow if they were at slowChecks of the last recentChecks. A single pause does not
-	// count, because pace.Patience remembers it for five checks at most.
+	// Responses are slow if they were at slowChecks of the last recentChecks. A single pause does not
+	// count, because pace.AdaptiveTimeout remembers it for five checks at most.
 	recentChecks = 15
 	slowChecks   = 7
 )
@@ -51,19 +51,19 @@ const (
 type slowSample struct {
 	answer    time.Duration // the slowest recent one to a heartbeat or a vote
 	scheduler time.Duration
-	write     time.Duration // the mean since the check before; a member answers entries no faster
+	write     time.Duration // the mean since the check before; a member acknowledges entries no faster
 }
 
-// slowWatcher finds out whether members answer slowly, and logs it. Only the goroutine of Run calls
-// checkAnswers.
+// slowWatcher finds out whether members respond slowly, and logs it. Only the goroutine of Run
+// calls checkAnswers.
 type slowWatcher struct {
-	present atomic.Pointer[Slowness] // nil while answers are fast
+	present atomic.Pointer[Slowness] // nil while responses are fast
 
 	samples   []slowSample // of the recent checks, the oldest first
 	scheduler schedulerDelay
 	writes    uint64        // how many writes the disk had made at the last check
 	writing   time.Duration // and how long they had taken
-	since     time.Time     // when answers became slow
+	since     time.Time     // when responses became slow
 	log       notice.Condition
 }
 
@@ -106,13 +106,13 @@ func (m *Monitor) checkAnswers(late time.Duration) {
 	}
 }
 
-// judgeSamples says whether answers are too slow for the configured heartbeat timeout, and why.
+// judgeSamples says whether responses are too slow for the configured heartbeat timeout, and why.
 // most is the longest that timeouts can grow.
 func judgeSamples(samples []slowSample, heartbeat, most time.Duration) (s Slowness) {
 	var delays []time.Duration
 	var slowestWrite time.Duration
 	for _, v := range samples {
-		// A process that is starved enough gets no answer in time, and so has measured none.
+		// A process that is starved enough gets no response in time, and so has measured none.
 		if took := max(v.answer, v.scheduler, v.write); took > heartbeat*3/4 {
 			s.Answer, slowestWrite = max(s.Answer, took), max(slowestWrite, v.write)
 			delays = append(delays, v.scheduler)

@@ -73,12 +73,12 @@ type witnessLogger struct {
 	lastWitness     raft.ServerID // the most recent witness that had a vote
 	checkedBefore   bool
 	aloneLog        notice.Condition // limits the log lines that say that the leader continues alone
-	silenceLog      notice.Condition // limits the log lines about a register that does not answer
+	silenceLog      notice.Condition // limits the log lines about a register that does not respond
 	silenceLoggedAt time.Time
 	lastSetBack     time.Time // the time of the last logged rollback of the register
 }
 
-// checkWitness logs on each node whether the register answers. On the leader it also logs a new
+// checkWitness logs on each node whether the register responds. On the leader it also logs a new
 // witness, and that the leader continues without the other node.
 func (w *witnessLogger) checkWitness() {
 	if w.config.Witness == nil {

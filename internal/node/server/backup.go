@@ -13,7 +13,7 @@ import (
 
 const maxBackupPartBytes = 1 << 20
 
-// serveBackup answers with the first or the next part of a backup.
+// serveBackup responds with the first or the next part of a backup.
 func (c *clientConn) serveBackup(ctx context.Context, call wire.BackupCall) ([]byte, error) {
 	if err := c.requireOperator("take backups"); err != nil {
 		return nil, err

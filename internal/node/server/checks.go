@@ -11,8 +11,8 @@ import (
 	"github.com/chubbygo/chubby/internal/state/command"
 )
 
-// callChecker validates the calls of one dialled client. The client is a separate program, which
-// may have another release or be malicious. So the member repeats every check that a Client of this
+// callChecker validates the calls of one remote client. The client is a separate program, which may
+// have another release or be malicious. So the member repeats every check that a Client of this
 // release makes.
 type callChecker struct {
 	principal string // the identity that the client has proved
@@ -22,7 +22,7 @@ type callChecker struct {
 
 // checkRawCommand decodes a client's command and returns its session, or the reason why the client
 // may not send it. A client may send only commands of a session, under its own principal. The
-// commands of the cell leader and of the members do not come this way.
+// commands of the Raft leader and of the members do not come this way.
 func (h *callChecker) checkRawCommand(raw []byte) (session uint64, err error) {
 	if len(raw) > command.Max {
 		return 0, fmt.Errorf("%w: a command of %d bytes, at most %d", fault.ErrTooLarge, len(raw), command.Max)

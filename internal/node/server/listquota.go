@@ -166,9 +166,9 @@ func (c *clientConn) acquireListQuota(ctx context.Context, dir string, entries i
 	return nil
 }
 
-// sendLongList answers a client of an older release, which asks for a long list in one piece. The
-// list's quota is released when the stream has taken the answer, the stream breaks, the client
-// gives up, or longListTimeout has passed.
+// sendLongList responds to a client of an older release, which asks for a long list in one piece.
+// The list's quota is released when the stream has taken the response, the stream breaks, the
+// client gives up, or longListTimeout has passed.
 func (c *clientConn) sendLongList(
 	ctx context.Context,
 	dir string,

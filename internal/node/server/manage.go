@@ -64,7 +64,7 @@ func (c *clientConn) serveMemberCall(ctx context.Context, q wire.MemberCall) ([]
 		defer cancel()
 	}
 	if q.Op == wire.MemberAdd {
-		q.Server = "" // The cell leader finds out for itself which server runs at the address.
+		q.Server = "" // The Raft leader finds out for itself which server runs at the address.
 		if err := rule.CheckMember(q.ID, q.Addr); err != nil {
 			return nil, err
 		}

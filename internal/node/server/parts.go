@@ -15,10 +15,10 @@ import (
 
 // Watches, long directories and backups reach a client in parts. The client chooses a number for
 // each of them, and asks for the next part when it has received the last one. So nothing is queued
-// for a client that does not ask, and other answers wait behind one part at most. Between two calls
-// the member keeps a cursor under that number.
+// for a client that does not ask, and other responses wait behind one part at most. Between two
+// calls the member keeps a cursor under that number.
 
-// partSource produces the parts of one long answer. Only one goroutine at a time calls it.
+// partSource produces the parts of one long response. Only one goroutine at a time calls it.
 type partSource interface {
 	// firstPart opens the source and encodes the first part. more reports whether another part
 	// follows.
@@ -36,7 +36,7 @@ type partCall struct {
 	offset       uint64 // for a backup: how many bytes the client has received
 }
 
-// cursorKind has the limits of one kind of long answer: watch, list or backup.
+// cursorKind has the limits of one kind of long response: watch, list or backup.
 type cursorKind struct {
 	name         string
 	maxPerStream int           // how many cursors of this kind one stream may keep
@@ -49,8 +49,8 @@ var (
 	backupCursors = &cursorKind{"backup", 2, 2 * time.Minute}
 )
 
-// cursor is a long answer that is under way. While a call produces a part, the cursor is busy, and
-// only that call may close its source.
+// cursor is a long response that is under way. While a call produces a part, the cursor is busy,
+// and only that call may close its source.
 type cursor struct {
 	kind      *cursorKind
 	source    partSource

@@ -11,7 +11,7 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// keepAliveRelay collects the KeepAlives of dialled clients, and sends them to the cell leader
+// keepAliveRelay collects the KeepAlives of remote clients, and sends them to the Raft leader
 // together, once per pace.Tick. With a thousand clients this saves most calls and most of the
 // leader's confirm rounds. A client counts its lease from the moment it sent the KeepAlive, so the
 // delay shortens its lease a little but is safe.
@@ -23,8 +23,8 @@ type keepAliveRelay struct {
 	}
 }
 
-// pendingKeepAlive is one client's KeepAlive that waits for the leader's answer. answer and err are
-// set before done is closed.
+// pendingKeepAlive is one client's KeepAlive that waits for the leader's response. answer and err
+// are set before done is closed.
 type pendingKeepAlive struct {
 	keepAlive wire.KeepAlive
 	done      chan struct{}
@@ -32,7 +32,7 @@ type pendingKeepAlive struct {
 	err       error
 }
 
-// forwardKeepAlive adds k to the next batch for the cell leader, and waits for the answer.
+// forwardKeepAlive adds k to the next batch for the Raft leader, and waits for the response.
 func (r *keepAliveRelay) forwardKeepAlive(ctx context.Context, k wire.KeepAlive) ([]byte, error) {
 	own := &pendingKeepAlive{keepAlive: k, done: make(chan struct{})}
 	r.mu.Lock()
@@ -59,8 +59,8 @@ func (r *keepAliveRelay) takePending() []*pendingKeepAlive {
 	return list
 }
 
-// sendPending waits for the next tick, sends the pending KeepAlives to the cell leader, and gives
-// each client its answer.
+// sendPending waits for the next tick, sends the pending KeepAlives to the Raft leader, and gives
+// each client its response.
 func (r *keepAliveRelay) sendPending() {
 	t := time.NewTimer(pace.UntilNextTick(pace.Tick))
 	defer t.Stop()
@@ -83,8 +83,8 @@ func (r *keepAliveRelay) sendPending() {
 	}
 }
 
-// askLeader sends the KeepAlives to the cell leader. It returns the leader's answers, one byte for
-// each session and for each held lock, in the order of list.
+// askLeader sends the KeepAlives to the Raft leader. It returns the leader's responses, one byte
+// for each session and for each held lock, in the order of list.
 func (r *keepAliveRelay) askLeader(ctx context.Context, list []*pendingKeepAlive) (sessions, holds []byte, err error) {
 	var all wire.KeepAlive
 	for _, x := range list {

@@ -11,7 +11,7 @@ import (
 	"github.com/chubbygo/chubby/internal/state/watch"
 )
 
-// serveWatch registers a watch, and answers with the revision at which the watch starts.
+// serveWatch registers a watch, and responds with the revision at which the watch starts.
 func (c *clientConn) serveWatch(ctx context.Context, call wire.WatchCall) ([]byte, error) {
 	if err := c.checker.checkPathSyntax(call.Path, true); err != nil {
 		return nil, err
@@ -19,7 +19,7 @@ func (c *clientConn) serveWatch(ctx context.Context, call wire.WatchCall) ([]byt
 	return c.cursors.openCursor(ctx, watchCursors, call.Number, &watchSource{conn: c, call: call})
 }
 
-// watchSource is the watch of a dialled client at its member. Each part waits for events, and names
+// watchSource is the watch of a remote client at its member. Each part waits for events, and names
 // the revision up to which all events were sent. The client needs only this revision to continue at
 // another member.
 type watchSource struct {
@@ -47,8 +47,8 @@ func (s *watchSource) nextPart(ctx context.Context, _ partCall) (part []byte, mo
 	if err != nil {
 		return nil, false, err
 	}
-	// One write may concern thousands of watches, so only a few answers are encoded at a time.
-	// While an answer waits for a slot, its events share the state's bytes and need no copy.
+	// One write may concern thousands of watches, so only a few responses are encoded at a time. While
+	// a response waits for a slot, its events share the state's bytes and need no copy.
 	select {
 	case c.watchAnswerSlots <- struct{}{}:
 	case <-ctx.Done():
@@ -69,7 +69,7 @@ func (s *watchSource) close() {
 func (c *clientConn) collectEvents(ctx context.Context, w *member.Watch) (answer wire.Watched, err error) {
 	wait, cancel := context.WithTimeout(ctx, wire.WatchTime)
 	defer cancel()
-	// If this node falls behind the cell, answer early, so that the client learns of it. The random
+	// If this node falls behind the cell, respond early, so that the client learns of it. The random
 	// delay spreads the moves of thousands of clients over time.
 	defer context.AfterFunc(c.node.Current(), func() { time.AfterFunc(rand.N(wire.AnswerTime), cancel) })()
 	s, err := w.Next(wait)
@@ -90,7 +90,7 @@ func (c *clientConn) collectEvents(ctx context.Context, w *member.Watch) (answer
 		}
 		answer.Done, answer.Led = s.Done, s.Led
 		if s.Led || size > watchAnswerBytes {
-			break // A leader change ends the answer, so it keeps its order among the events.
+			break // A leader change ends the response, so it keeps its order among the events.
 		}
 		var more bool
 		s, more, err = w.More()

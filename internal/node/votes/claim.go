@@ -11,19 +11,19 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Claim is the request of a fresh disk (an empty data directory) to replace the member with the
-// same ID, as the cell leader sees it.
+// Claim is the request of a node with an empty directory to replace the member with the same ID, as
+// the Raft leader sees it.
 type Claim struct {
 	Old  raft.ServerID // the member that is to be replaced
-	Back bool          // a process with the old disk answers now
+	Back bool          // a process with the old disk responds now
 }
 
-// ErrTooEarly means that a new leader has not yet given the old member enough time to answer.
+// ErrTooEarly means that a new leader has not yet given the old member enough time to respond.
 var ErrTooEarly = errors.New("the leader has only begun to look at the members")
 
-// Check decides whether the old member may be removed for the fresh disk, and returns nil if so.
-// An error says what the claim waits for. The result in is then the time until the claim is granted
-// if nothing changes, or 0 if waiting is not enough.
+// Check decides whether the old member may be removed for the node with the empty directory, and
+// returns nil if so. An error says what the claim waits for. The result in is then the time until
+// the claim is granted if nothing changes, or 0 if waiting is not enough.
 //
 // A cell of three needs two of its members before, during and after the replacement.
 func (c Claim) Check(t Table) (in time.Duration, why error) {

@@ -80,7 +80,7 @@ func (t Table) afterTimers(asker raft.ServerID) Table {
 }
 
 // mayCatchUp reports whether the nonvoter m keeps up with the log, or has had less than limit to do
-// so. The limit keeps a nonvoter with a hanging disk from delaying other members for ever.
+// so. The limit keeps a nonvoter with a hanging disk from delaying other members forever.
 func (t Table) mayCatchUp(m Member, limit time.Duration) bool {
 	known := min(t.Now.Sub(t.Opened), t.Now.Sub(m.AddedAt))
 	reachable := t.answers(m) || !m.Heard && known < t.Gone

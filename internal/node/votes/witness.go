@@ -21,10 +21,10 @@ import (
 // aloneMax is how long a cell with only one voting node keeps its witness.
 const aloneMax = time.Minute
 
-// WitnessFacts is what the cell leader knows of the witness, apart from its row.
+// WitnessFacts is what the Raft leader knows of the witness, apart from its row.
 type WitnessFacts struct {
 	Allowed bool // the cell's feature level knows witnesses
-	Down    bool // the register does not answer the leader
+	Down    bool // the register does not respond to the leader
 
 	Reserved   int       // how many removals of a third node run; the witness stays during them
 	AloneSince time.Time // since when the leader is the only node that votes; zero if it is not
@@ -48,7 +48,7 @@ func (t Table) nextForWitness(leaving raft.ServerID) Change {
 	case w.ID == "" && t.HasRegister && len(staying) == 1:
 		return Change{Do: FoundWitness, Server: staying[0].ID, Last: true}
 	case w.ID != "" && t.Witness.Reserved == 0 && !t.needsWitness(w, others):
-		if c, _ := t.nextForRemoval(w); c.Do == Remove { // Until then the majority may need it.
+		if c, _ := t.nextForRemoval(w); c.Do == Remove { // Until then the quorum may need it.
 			return c
 		}
 	}

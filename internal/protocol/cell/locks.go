@@ -16,8 +16,8 @@ const (
 	maxHoldersPerPart = 10_000
 )
 
-// Locks answers a question about locks from a state. A list leaves out the locks that principal may
-// not read.
+// Locks responds to a question about locks from a state. A list leaves out the locks that principal
+// may not read.
 func Locks(root *state.State, principal string, c *wire.LocksCall) (*wire.LocksAnswer, error) {
 	a := &wire.LocksAnswer{Revision: root.Revision(), Epoch: root.Epoch()}
 	add := func(path string) int {

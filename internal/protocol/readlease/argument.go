@@ -4,30 +4,30 @@ package readlease
 //
 // # What is promised
 //
-// A voter promises to delay votes for Time(lease), counted from its answer. The cell leader asks
+// A voter promises to delay votes for Time(lease), counted from its response. The Raft leader asks
 // for this promise in its confirm rounds (internal/node/leadership, confirm.go) when a caller wants
-// to read from memory. If a majority, including the leader, has promised, the leader has a lease:
-// no other leader can be elected for Lease, counted from the beginning of the round.
+// to read from memory. If a quorum, including the leader, has promised, the leader has a lease: no
+// other leader can be elected for Lease, counted from the beginning of the round.
 //
-//   - The leader answers its own reads under the lease (Term.LocalIndex).
+//   - The leader serves its own reads under the lease (Term.LocalIndex).
 //   - Other members may use what the leader registers for them for the same time. They count from
 //     their request, which came before the round (internal/node/leadership, caches.go).
 //
 // # Why no other leader can be elected during a lease
 //
 // Let L lead term T with a lease from a round that began at s, and let C be elected in a later
-// term. C has the votes of a majority of its configuration. L has the promises of a majority of the
+// term. C has the votes of a quorum of its configuration. L has the promises of a quorum of the
 // configuration that it read after s. Some voter X is in both (see below).
 //
 //  1. X did not vote for C before it promised, even if X is C. If that vote was still being
 //     decided, X would have promised nothing (Promise). If it was decided, X had a later term and
-//     would have answered that T is over, because X reads its term after it promises
+//     would have responded that T is over, because X reads its term after it promises
 //     (AnswerReadLease).
 //  2. So X votes after it promised. A request for its vote waits until the promise ends (Vote, in
 //     the transport's handleRaftRPC). If X is C, raft casts its own vote at once, but its requests
-//     to the others wait (Wait, in the transport's RequestVote). Without their answers X has no
-//     majority, unless it is the only voter. In that case Term.startDuties waits before the new
-//     term does anything.
+//     to the others wait (Wait, in the transport's RequestVote). Without their responses X has no
+//     quorum, unless it is the only voter. In that case Term.startDuties waits before the new term
+//     does anything.
 //  3. The promise of X began after s. It is longer than the lease, by more than two clocks can
 //     differ if each is within 1 % of real time. So the lease is over when X votes, and when C is
 //     elected.
@@ -40,8 +40,8 @@ package readlease
 // leader whose disk hangs asks for no promise (Term.mayUseReadLeases). Safety needs neither rule,
 // but without them readers would delay the successor of such a leader.
 //
-// Two majorities share a voter if their configurations are at most one change apart. L makes no
-// second change until all leases from rounds before the first change are over
+// Two quorums share a voter if their configurations are at most one change apart. L makes no second
+// change until all leases from rounds before the first change are over
 // (memberChanger.awaitOldLeases). A new leader need not wait for the leases of earlier leaders
 // before it changes members: as shown above, they ended before its election.
 //
@@ -71,6 +71,6 @@ package readlease
 // # What it assumes
 //
 // Clock rates are within 1 % of real time, and the clock keeps running while a process is paused. A
-// virtual machine that is frozen together with its clock, or set back to an earlier moment, may
-// give stale answers when it resumes, until it reads the clock again. Every lease has this
+// virtual machine that is frozen together with its clock, or rolled back to an earlier moment, may
+// give stale responses when it resumes, until it reads the clock again. Every lease has this
 // weakness. Reads without CacheBytes do not.

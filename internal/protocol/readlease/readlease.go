@@ -1,5 +1,5 @@
-// Package readlease implements read leases. A voter promises the cell leader to help elect no other
-// leader for a short time. While a majority has promised, the leader answers reads from memory, and
+// Package readlease implements read leases. A voter promises the Raft leader to help elect no other
+// leader for a short time. While a quorum has promised, the leader serves reads from memory, and
 // lets other members do the same.
 package readlease
 
@@ -14,8 +14,8 @@ import (
 // Max bounds read leases, whatever the heartbeat is.
 const Max = 150 * time.Millisecond
 
-// Lease returns how long reads may be answered from memory, counted from before a majority was
-// asked for its promise. It is shorter than a follower takes to notice a dead leader, so that votes
+// Lease returns how long reads may be served from memory, counted from before a quorum was asked
+// for its promise. It is shorter than a follower takes to notice a dead leader, so that votes
 // hardly ever wait.
 func Lease(heartbeat time.Duration) time.Duration { return min(heartbeat*3/4, Max) }
 
@@ -34,7 +34,7 @@ type Voter struct {
 		until        time.Duration // when the promise ends, by Clock.Boot
 		term         uint64        // term of the leader that got the latest promise
 		round        uint64        // the newest confirm round of that leader that got a promise
-		pendingVotes int           // requests for a vote that raft has not answered yet
+		pendingVotes int           // requests for a vote that raft has not responded to yet
 		// ended is closed when the promise is released early. It is nil while no goroutine waits.
 		ended chan struct{}
 	}

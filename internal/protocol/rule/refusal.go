@@ -50,7 +50,7 @@ func ResultError(principal string, r *command.Result) error {
 	return CodeError(r.Code)
 }
 
-// NotDir returns ErrNotDir for a file that stands where a directory is needed.
+// NotDir returns ErrNotDir for a file that is where a directory is needed.
 func NotDir(file string) error {
 	return fmt.Errorf("%w: %s is a file; entries can be below directories, and below permanent files that were "+
 		"locked or campaigned for; delete the file, or choose a path that does not lead through it",

@@ -2,7 +2,7 @@ package wire
 
 import "time"
 
-// Kinds of calls that a cache makes to the cell leader. They cross the wire: do not renumber.
+// Kinds of calls that a cache makes to the Raft leader. They cross the wire: do not renumber.
 const (
 	KindCacheFill  = FirstClientKind + 16 // a CacheCall; a CacheAnswer
 	KindCacheRenew = FirstClientKind + 17 // the same
@@ -10,11 +10,12 @@ const (
 	KindCached     = FirstRPCKind + 10    // a CachedCall of a member whose client asks that; a CacheAnswer
 )
 
-// LocalKinds has the numbers under which these calls travel for a member's own cache, since the number of a call decides on its
-// stream. They are answered as AppendLocalAnswer says. They cross the wire: do not renumber.
+// LocalKinds has the numbers under which these calls travel for a member's own cache, since the
+// number of a call decides on its stream. Their responses are encoded as AppendLocalAnswer says.
+// They cross the wire: do not renumber.
 var LocalKinds = map[Kind]Kind{KindCacheFill: FirstRPCKind + 3, KindCacheRenew: FirstRPCKind + 4, KindCachePoll: FirstRPCKind + 5}
 
-// CachedCall is what a dialled client that caches asks the cell leader by way of another member.
+// CachedCall is what a remote client that caches asks the Raft leader by way of another member.
 type CachedCall struct {
 	Principal string // the client's, as the member knows it
 	Kind      Kind   // what it asks
@@ -32,8 +33,8 @@ func ParseCachedCall(b []byte) (CachedCall, error) {
 	return finish(&d, CachedCall{Principal: d.string(), Kind: Kind(d.Byte()), CacheCall: d.cacheCall()})
 }
 
-// CacheCall is what a caching client or member asks the cell leader: to fill its cache with an entry, to renew its lease, or to be
-// told what to drop. Each carries what the leader has to know.
+// CacheCall is what a caching client or member asks the Raft leader: to fill its cache with an
+// entry, to renew its lease, or to be told what to drop. Each carries what the leader has to know.
 type CacheCall struct {
 	Session uint64 // 0 for a member, which needs none
 	Term    uint64 // of the lease under which the client caches; 0 = its cache is empty
@@ -42,14 +43,14 @@ type CacheCall struct {
 	Path    string // of the entry to fill with
 }
 
-// CacheAnswer is the leader's answer.
+// CacheAnswer is the leader's response.
 type CacheAnswer struct {
 	Term, Lease uint64         // the client's lease with this leader; 0 = none
 	Granted     bool           // it is renewed from the sending of the call
 	Keep        bool           // the entry is registered: the client may keep it
 	Number      uint64         // of the client's newest invalidation when it was
 	Drop        []Invalidation // what is to be dropped, in order
-	Answer      Answer         // to a fill: the entry. It travels to dialled clients only; a member has the entry
+	Answer      Answer         // to a fill: the entry. It travels to remote clients only; a member has the entry
 
 	// These travel to members only.
 	Lasts time.Duration // how long the lease is that was granted, from the sending of the call

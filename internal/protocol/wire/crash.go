@@ -1,7 +1,7 @@
 package wire
 
-// KindCrash is the call by which a member tells the cell leader that a process has ended. It
-// crosses the wire: do not renumber. The request is a Crash. The answer is empty, and comes when
+// KindCrash is the call by which a member tells the Raft leader that a process has exited. It
+// crosses the wire: do not renumber. The request is a Crash. The response is empty, and comes when
 // the sessions have ended.
 const KindCrash = FirstRPCKind + 20
 

@@ -1,4 +1,4 @@
-// Package wire defines the bytes that nodes exchange with each other and with dialled clients: the
+// Package wire defines the bytes that nodes exchange with each other and with remote clients: the
 // hello that opens a stream, the frames that follow it, and the messages in them.
 //
 //	hello    the two ends of a stream, and their cell
@@ -7,15 +7,15 @@
 //	rpc      calls between members
 //	member   calls about the cell's members
 //	outcome  the result of a command
-//	client   calls of dialled clients; query, list and locks: their reads, whole or in parts
+//	client   calls of remote clients; query, list and locks: their reads, whole or in parts
 //	cache    calls of caches, of clients and of members
-//	manage   calls of operators, dialled or not
+//	manage   calls of operators, remote or local
 //
 // The package owns the numbers. A purpose, type, kind or code that was ever released keeps its
 // meaning, and new ones come at the end. docs/internals/format.md describes the same bytes for
 // people.
 //
-// The package turns values into bytes and back. It neither dials nor listens, and does not judge
+// The package turns values into bytes and back. It neither dials nor listens, and does not evaluate
 // what a message means.
 //
 // Any input is safe to decode. Each message has one encoding, and the decoders refuse every other.

@@ -1,10 +1,10 @@
 package wire
 
-// Kinds of calls by which dialled clients list directories in parts. They cross the wire: do not
+// Kinds of calls by which remote clients list directories in parts. They cross the wire: do not
 // renumber.
 const (
-	KindList = FirstClientKind + 13 // request: ListCall; answer: a part of the directory
-	KindMore = FirstClientKind + 14 // request: MoreCall; answer: the next part
+	KindList = FirstClientKind + 13 // request: ListCall; response: a part of the directory
+	KindMore = FirstClientKind + 14 // request: MoreCall; response: the next part
 )
 
 // ListCall asks for the first part of a directory.

@@ -4,14 +4,14 @@ import "time"
 
 // Kinds of operators' calls. They cross the wire: do not renumber.
 const (
-	KindManaged = FirstRPCKind + 9     // request: a member's MemberCall; answer: MemberAnswer
-	KindManage  = FirstClientKind + 19 // request: a client's MemberCall; answer: MemberAnswer
-	KindBackup  = FirstClientKind + 20 // request: BackupCall; answer: BackupPart
-	KindStatus  = FirstFoundKind + 2   // request: empty or JSON; answer: the node's status as JSON
+	KindManaged = FirstRPCKind + 9     // request: a member's MemberCall; response: MemberAnswer
+	KindManage  = FirstClientKind + 19 // request: a client's MemberCall; response: MemberAnswer
+	KindBackup  = FirstClientKind + 20 // request: BackupCall; response: BackupPart
+	KindStatus  = FirstFoundKind + 2   // request: empty or JSON; response: the node's status as JSON
 )
 
 // ManageTime returns how long a member works on a client's MemberCall before it says that it has no
-// answer yet. That is as long as the cell leader takes for one attempt at a change of members.
+// response yet. That is as long as the Raft leader takes for one attempt at a change of members.
 func ManageTime(heartbeat time.Duration) time.Duration {
 	return max(5*time.Second, 10*heartbeat) + time.Second
 }

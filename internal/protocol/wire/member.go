@@ -11,18 +11,18 @@ const (
 	MemberAnnounce                     // Server is at Addr: does it still belong to the cell?
 
 	// These travel as KindManage and KindManaged only, which the first release does not know.
-	MemberReplace    // put a fresh disk of node ID in the place of Server; with a vote if Vote
+	MemberReplace    // put node ID, whose directory is empty, in the place of Server; with a vote if Vote
 	MemberEndSession // keep Session alive no longer, and tell when it has ended
 	MemberCheck      // node ID checks the state that it has
 	MemberSnapshot   // node ID compacts its log
 	memberEnd        // first unknown
 )
 
-// Named reports whether the member that the call names does the operation, which takes as long as it needs. The cell leader does
-// all others.
+// Named reports whether the member that the call names does the operation, which takes as long as
+// it needs. The Raft leader does all others.
 func (op MemberOp) Named() bool { return op == MemberCheck || op == MemberSnapshot }
 
-// MemberCall asks the cell leader about the members of the cell, or to change them.
+// MemberCall asks the Raft leader about the members of the cell, or to change them.
 type MemberCall struct {
 	Op     MemberOp
 	Vote   bool
@@ -43,7 +43,7 @@ const (
 	MemberRemoved
 )
 
-// MemberAnswer tells what became of a MemberCall, and how the cell stands.
+// MemberAnswer reports the result of a MemberCall, and the state of the cell.
 type MemberAnswer struct {
 	State   uint8
 	Cell    CellID
@@ -58,13 +58,13 @@ type MemberServer struct {
 	Server, Addr  string
 	Voter, Leader bool
 	Index         uint64 // what it is known to have in its log
-	Silent        uint64 // nanoseconds since it last answered
+	Silent        uint64 // nanoseconds since it last responded
 }
 
 const serverBytes = 26 // without the strings
 
-// short reports whether calls of kind k have the layout of the first release: no operation after MemberAnnounce, no Session, and
-// no Step in the answer. KindManage and KindManaged have these.
+// short reports whether calls of kind k have the layout of the first release: no operation after
+// MemberAnnounce, no Session, and no Step in the response. KindManage and KindManaged have these.
 func (k Kind) short() bool { return k == KindMember || k == KindAsk }
 
 // AppendMemberCall encodes c for a call of kind k.

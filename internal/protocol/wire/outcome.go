@@ -11,7 +11,7 @@ import (
 type Outcome uint8
 
 const (
-	Applied    Outcome = iota + 1 // the state machine answered
+	Applied    Outcome = iota + 1 // the state machine responded
 	Refused                       // this copy is not in the log and will not be
 	Unknown                       // this copy may be in the log, or may get there
 	Overloaded                    // refused because a queue is full

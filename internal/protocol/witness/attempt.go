@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// turnTimeout bounds the wait for Voter.turn. A caller that gives up tries again, and then finds the
-// answers that came meanwhile.
+// turnTimeout bounds the wait for Voter.turn. A caller that gives up tries again, and then finds
+// the responses that came meanwhile.
 const turnTimeout = time.Second
 
 var errBusy = errors.New("the register is being asked")
@@ -15,8 +15,8 @@ var errBusy = errors.New("the register is being asked")
 // runAttempt calls f, which uses the register, with v.turn held. During a backoff it does not call
 // f, and returns the last error.
 //
-// Each request of f has its own timeout. The attempt has none, because a slow store that answers
-// every request would then fail every attempt.
+// Each request of f has its own timeout. The attempt has none, because a slow store that responds
+// to every request would then fail every attempt.
 func (v *Voter) runAttempt(ctx context.Context, why purpose, f func(context.Context) error) error {
 	timer := time.NewTimer(turnTimeout)
 	defer timer.Stop()

@@ -13,7 +13,7 @@ import (
 type purpose int
 
 const (
-	toGoAlone purpose = iota // to continue alone: the cell stands still until the register answers
+	toGoAlone purpose = iota // to continue alone: the cell is unavailable until the register responds
 	toCheck                  // to check or update the register while the cell works
 	toFound                  // to create a witness; one attempt makes about twenty requests
 	purposeCount
@@ -63,7 +63,7 @@ const requestTimeMin = time.Second
 const requestTimeMax = 10 * time.Second
 
 // adaptiveTimeout is the timeout of one kind of request. It follows the store's speed, so that a
-// lost request costs little time and a slow store still gets to answer. The zero value means
+// lost request costs little time and a slow store still gets to respond. The zero value means
 // requestTimeMin.
 type adaptiveTimeout time.Duration
 

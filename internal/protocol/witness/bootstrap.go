@@ -25,7 +25,7 @@ func (v *Voter) Found(
 		if err != nil {
 			return err
 		}
-		n, ok := parseNote(b)
+		n, ok := parseValue(b)
 		ours := n.Cell == cell || v.local().Diskless.isSuccessorOf(n.Diskless)
 		if len(b) > 0 && (!ok || !ours && !n.Free) {
 			return ErrTaken
@@ -45,7 +45,7 @@ func (v *Voter) Found(
 			Writes:  n.Writes,
 			Acked:   Position{Term: term, Index: shared},
 		}
-		if err := v.writeNote(ctx, version, n); err != nil {
+		if err := v.writeValue(ctx, version, n); err != nil {
 			return err
 		}
 		id = n.Witness

@@ -11,8 +11,8 @@
 //
 //   - X wants the vote of term T. X must be a holder and the register's term must be lower, or the
 //     register must already say T, {X}. X writes T, {X}, and then has the witness's vote.
-//   - X leads T, and Y is silent. The register's term must not be higher. X writes T, {X}. From
-//     then on the witness acknowledges what X has.
+//   - X leads T, and Y is unreachable. The register's term must not be higher. X writes T, {X}.
+//     From then on the witness acknowledges what X has.
 //   - X leads T, and Y is back. The register's term must not be higher. Y must have an entry of T,
 //     and all that the witness acknowledged while X was alone. X writes T, {X, Y}. From then on the
 //     witness acknowledges what Y has.
@@ -31,7 +31,7 @@
 //   - The node that gets the vote is a holder, so it has what was acknowledged. While X is alone,
 //     the witness acknowledges whatever X has. Otherwise it acknowledges an entry to X only when Y
 //     has it, so both nodes have the entry. Raft could commit that entry with X and Y alone, so
-//     this acknowledgement changes only how long raft waits for an answer.
+//     this acknowledgement changes only how long raft waits for a response.
 //   - Y becomes a holder again only when it has an entry of this term. Then its log begins with all
 //     that X had at its election, which includes what was acknowledged in earlier terms. Y must
 //     also have what was acknowledged to X alone in this term. X checks this and stops being alone
@@ -42,12 +42,12 @@
 //     and the newer version makes the late write fail.
 //
 // A leader's disk may be a moment behind its log (internal/storage, logtail.go). So after a power
-// cut a holder may lack an entry that the witness acknowledged. Nobody was told of that entry: the
-// leader neither executes an entry nor announces its commit before its own disk has it.
+// cut a holder may lack an entry that the witness acknowledged. Nobody was notified of that entry:
+// the leader neither executes an entry nor announces its commit before its own disk has it.
 //
 // While X is alone, Y cannot be elected, because Y needs the vote of X or of the witness. So X
-// needs no answers from the register, and answers the confirm rounds (the quorum checks of reads)
-// in the witness's name.
+// needs no responses from the register, and responds to the confirm rounds (the quorum checks of
+// reads) in the witness's name.
 //
 // # A node that the register does not name
 //
@@ -66,7 +66,7 @@
 // split brain. A node that has seen a later value notices this, and does not use the register until
 // the cell has made a new witness of it.
 //
-// No disk is set back or copied, and no node is recovered while the other one runs. Two checks
+// No disk is rolled back or copied, and no node is recovered while the other one runs. Two checks
 // limit the harm if that happens:
 //
 //   - Each value names the process that wrote it. A node that is alone reads the register every 10
@@ -76,8 +76,8 @@
 //     renewed in each term and every ten minutes; a copy that is newer than that is not noticed.
 //
 // A witness has a random name, which is its server id in raft's configuration. A register that was
-// lost or set back becomes a new witness with a new name, and the cell adds it only while both
-// nodes are present. Answers of the old witness do not count for the new one, because a node may
+// lost or rolled back becomes a new witness with a new name, and the cell adds it only while both
+// nodes are present. Responses of the old witness do not count for the new one, because a node may
 // have the old one's vote for a term that has not begun. A lost value gives no votes, so a node
 // that is alone stays alone.
 package witness

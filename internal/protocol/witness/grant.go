@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Alone reports whether this node goes on alone in a term. No other node leads then, or can be
+// Alone reports whether this node continues alone in a term. No other node leads then, or can be
 // elected, until this node names it as a holder again.
 func (v *Voter) Alone(id raft.ServerID, term uint64) bool {
 	v.mu.Lock()
@@ -23,8 +23,8 @@ func (v *Voter) Both(id raft.ServerID, term uint64, holders []raft.ServerID) boo
 	return v.mu.both == term && v.mu.view.Witness == id && slices.Equal(v.mu.view.Holders, holders)
 }
 
-// Newer returns the register's term if that is why this node, which leads term, cannot go on alone,
-// and otherwise 0. Only a new election helps then.
+// Newer returns the register's term if that is why this node, which leads term, cannot continue
+// alone, and otherwise 0. Only a new election helps then.
 func (v *Voter) Newer(term uint64) uint64 {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -36,7 +36,7 @@ func (v *Voter) Newer(term uint64) uint64 {
 
 // Acknowledge reports whether the witness acknowledges everything up to index to this node, which
 // leads the term. match is the last index that the other node has. If ok is false, changed is
-// closed when the answer may differ for the same match.
+// closed when the response may differ for the same match.
 func (v *Voter) Acknowledge(id raft.ServerID, term, index, match uint64) (ok bool, changed <-chan struct{}) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -98,7 +98,7 @@ func (v *Voter) Claim(ctx context.Context, id, self raft.ServerID, term uint64) 
 	})
 }
 
-// goAlone writes that this node goes on alone in a term, if the register's value allows it.
+// goAlone writes that this node continues alone in a term, if the register's value allows it.
 func (v *Voter) goAlone(
 	ctx context.Context, id, self raft.ServerID, term uint64, allows func(*registerValue) (bool, error),
 ) (ok bool, newer uint64, err error) {
@@ -110,7 +110,7 @@ func (v *Voter) goAlone(
 		if ok {
 			return nil
 		}
-		n, version, err := v.loadNote(ctx, id, 0)
+		n, version, err := v.loadValue(ctx, id, 0)
 		if err != nil {
 			return err
 		}
@@ -124,7 +124,7 @@ func (v *Voter) goAlone(
 		}
 		v.dropGrant()
 		n.setHolders(term, []raft.ServerID{self})
-		if err := v.writeNote(ctx, version, n); err != nil {
+		if err := v.writeValue(ctx, version, n); err != nil {
 			return err
 		}
 		v.mu.Lock()
@@ -190,7 +190,7 @@ func (v *Voter) Release(
 	ctx context.Context, id raft.ServerID, term uint64, holders []raft.ServerID, p Progress,
 ) (newer uint64, err error) {
 	err = v.runAttempt(ctx, toCheck, func(ctx context.Context) error {
-		n, version, err := v.loadNote(ctx, id, term)
+		n, version, err := v.loadValue(ctx, id, term)
 		if err != nil {
 			return err
 		}
@@ -204,10 +204,10 @@ func (v *Voter) Release(
 		if v.writeInDoubt || !slices.Equal(n.Holders, holders) {
 			n.setHolders(term, holders)
 			n.Acked = Position{Term: term, Index: p.Own}
-			err = v.writeNote(ctx, version, n)
+			err = v.writeValue(ctx, version, n)
 		} else if v.isWriteDue(&n) || n.Acked == (Position{}) {
 			n.Acked = Position{Term: term, Index: p.Own}
-			err = v.refreshNote(ctx, version, n)
+			err = v.refreshValue(ctx, version, n)
 		}
 		if err != nil {
 			return err

@@ -40,7 +40,7 @@ type Progress struct {
 // last index that the witness acknowledged to this node alone in this term.
 func (p Progress) Holds(alone uint64) bool { return p.Own > 0 && p.Match >= alone }
 
-// Grant is a node's permission from the register to go on alone. It is not stored on disk, so a
+// Grant is a node's permission from the register to continue alone. It is not stored on disk, so a
 // node that restarts asks again.
 type Grant struct {
 	Witness raft.ServerID // the witness that gave the permission
@@ -50,8 +50,8 @@ type Grant struct {
 	Acked   uint64        // the last index that was acknowledged to this node alone in Term
 }
 
-// Begin records that this node goes on alone in a term. It may be called only after the node's own
-// Swap has written that, and has certainly succeeded.
+// Begin records that this node continues alone in a term. It may be called only after the node's
+// own Swap has written that, and has certainly succeeded.
 func (g *Grant) Begin(id raft.ServerID, term uint64) {
 	if g.Witness != id || g.Term != term {
 		*g = Grant{Witness: id, Term: term}
@@ -59,7 +59,7 @@ func (g *Grant) Begin(id raft.ServerID, term uint64) {
 	g.Alone, g.Frozen = true, false
 }
 
-// In reports whether the witness id lets this node go on alone in a term. The grant of another
+// In reports whether the witness id lets this node continue alone in a term. The grant of another
 // witness does not count.
 func (g Grant) In(id raft.ServerID, term uint64) bool {
 	return g.Alone && g.Witness == id && g.Term == term

@@ -12,7 +12,7 @@ import (
 // does not. Otherwise the leader's term, raft and Close would hang with the register.
 //
 // A call that does not return is abandoned: nobody waits for it, and a Swap counts as a write
-// without an answer. At most callsMax calls run at a time.
+// without a response. At most callsMax calls run at a time.
 type timeoutRegister struct {
 	register.Register
 	running chan struct{} // a semaphore with an element for each call that runs

@@ -13,14 +13,14 @@ const downAfter = time.Second
 
 // View is what a node knows of the register.
 type View struct {
-	Witness raft.ServerID   // the witness that the last answer named
-	Holders []raft.ServerID // the nodes that have all that the witness acknowledged, by the last answer
+	Witness raft.ServerID   // the witness that the last response named
+	Holders []raft.ServerID // the nodes that have all that the witness acknowledged, by the last response
 	Since   time.Time       // when the holders last changed, by the clock of the writer
-	Answer  time.Time       // when the register answered last; zero = never
+	Answer  time.Time       // when the register responded last; zero = never
 	Wrote   time.Time       // when the register last took a write of this process; zero = never
 	Err     error           // why the last attempt failed; nil if it succeeded
 	Failing time.Time       // since when attempts have failed
-	SetBack time.Time       // when the register was last found to be set back
+	SetBack time.Time       // when the register was last found to be rolled back
 }
 
 // Alone returns the only holder, or "" if both nodes are holders or nothing is known.
@@ -34,8 +34,8 @@ func (v View) Alone() raft.ServerID {
 // Down reports whether the register has failed for so long that waiting for it is of no use.
 func (v View) Down() bool { return v.Err != nil && time.Since(v.Failing) >= downAfter }
 
-// Serves reports whether the witness id would let the node self go on alone: the register names the
-// node as a holder, answers it, and has taken a write from it.
+// Serves reports whether the witness id would let the node self continue alone: the register names
+// the node as a holder, responds to it, and has taken a write from it.
 func (v View) Serves(id, self raft.ServerID) bool {
 	return v.Witness == id && v.Err == nil && !v.Wrote.IsZero() && slices.Contains(v.Holders, self)
 }
@@ -47,8 +47,8 @@ func (v *Voter) View() View {
 	return v.mu.view
 }
 
-// Lost reports whether the register's value was lost, replaced or set back, so that the cell needs
-// a new witness.
+// Lost reports whether the register's value was lost, replaced or rolled back, so that the cell
+// needs a new witness.
 func (v *Voter) Lost() bool {
 	err := v.View().Err
 	return errors.Is(err, ErrOther) || errors.Is(err, ErrSetBack)

@@ -19,9 +19,9 @@ import (
 type Sender uint8
 
 const (
-	ByLeader  Sender = iota + 1 // the cell leader, as a decision of its term
+	ByLeader  Sender = iota + 1 // the Raft leader, as a decision of its term
 	ByMember                    // a member, for itself or for a client that it has checked
-	BySession                   // the owner of a session: a Client on a member or a dialled Client
+	BySession                   // the owner of a session: a Client on a member or a remote Client
 )
 
 // Reach says how much a command may change at a path, and so how much client caches must drop.
@@ -125,7 +125,7 @@ func (k Kind) String() string {
 	return kinds[k].name
 }
 
-// Sender returns who may propose commands of this kind, or 0 if the kind is unknown. The cell
+// Sender returns who may propose commands of this kind, or 0 if the kind is unknown. The Raft
 // leader may propose an Unlock too; see [ForLeader].
 func (k Kind) Sender() Sender { return kinds[k].sender }
 
@@ -291,7 +291,7 @@ func NeedsOf(raw []byte, has uint32) uint32 {
 	return LevelOf(raw)
 }
 
-// ForLeader reports whether an encoded command is a decision that only the cell leader may make.
+// ForLeader reports whether an encoded command is a decision that only the Raft leader may make.
 func ForLeader(raw []byte) bool {
 	k := kindOf(raw)
 	// An Unlock without a sequence number is the leader's: it ends a hold that exceeded MaxHold.

@@ -14,8 +14,8 @@ import (
 )
 
 // Every node says in the hello which feature level it has. The cell's level is part of the state.
-// The cell leader raises it by a command to the lowest level among the members, when all of them
-// answer. Commands of that level are proposed only afterwards. A node stops if it meets a level
+// The Raft leader raises it by a command to the lowest level among the members, when all of them
+// respond. Commands of that level are proposed only afterwards. A node stops if it meets a level
 // above its own, because it could not execute what follows.
 
 // Release is the feature level of this release. A release takes the next level if it adds a
@@ -30,12 +30,12 @@ const Witness = 5
 // contents of its files.
 const Contents = 4
 
-// Caches is the level from which members forward the requests of caching clients to the cell
+// Caches is the level from which members forward the requests of caching clients to the Raft
 // leader.
 const Caches = 4
 
-// LocalReads is the level from which members grant each other read leases, and answer repeated
-// reads from memory.
+// LocalReads is the level from which members grant each other read leases, and serve repeated reads
+// from memory.
 const LocalReads = 3
 
 // ErrRelease stops a node that cannot execute the cell's commands. Only another release helps; a
@@ -45,8 +45,8 @@ var ErrRelease = errors.New("open the node with the release that the other membe
 // ErrNewer is the error for data that a newer release wrote and this release does not know.
 var ErrNewer = fmt.Errorf("a newer release wrote it; %w", ErrRelease)
 
-// TooLowError returns the error for a call that needs a higher feature level than the cell has. Such a
-// call never reaches the log.
+// TooLowError returns the error for a call that needs a higher feature level than the cell has.
+// Such a call never reaches the log.
 func TooLowError(need uint32) error {
 	return fmt.Errorf("%w: the call needs feature level %d, "+
 		"which a cell has when every member runs a release that knows it; upgrade the others first", fault.ErrConflict, need)

@@ -1,6 +1,6 @@
 package lifeline
 
-// This file argues that a member has a Proof only if the holder's process has ended. Without a
+// This file argues that a member has a Proof only if the holder's process has exited. Without a
 // proof the lease decides, so losing a lifeline, a name or a proof only costs time.
 //
 // # Assumptions
@@ -18,7 +18,7 @@ package lifeline
 // ports, sequence numbers and data. So the messages after the key need no TLS against forgery.
 //
 //  1. The key is in force. Each end first deletes a key that is not there, which a kernel that
-//     signs answers with ENOENT; gVisor accepts the option and ignores it. The socket is plain TCP.
+//     signs rejects with ENOENT; gVisor accepts the option and ignores it. The socket is plain TCP.
 //     The key is set for every address, because getpeername may differ from the address on the
 //     wire, and a key that matches nothing checks nothing.
 //  2. The other end of the connection is the holder's socket. The member sends its nonce after it
@@ -32,7 +32,7 @@ package lifeline
 //  4. The end of the stream is a FIN. A read also returns 0 after a reset or a time-out whose error
 //     another call has taken. Only a FIN leaves the socket in CLOSE_WAIT.
 //
-// # The holder's kernel sends that FIN only when the process has ended
+// # The holder's kernel sends that FIN only when the process has exited
 //
 // Without shutdown(2), the kernel sends a FIN when the last reference to the socket is gone. Before
 // it sends the echo, the holder maps the socket into its memory. The mapping is a reference that no
@@ -53,9 +53,9 @@ package lifeline
 // The holder names a session after the cell has opened it for this process, and only to a member of
 // the same epoch. The cell never uses an ID twice, so a name that is stale names nothing. A session
 // cannot move to another process. A client could name a session that it does not own, even before
-// the session exists, so the cell leader ends only sessions of the principal that the connection
+// the session exists, so the Raft leader ends only sessions of the principal that the connection
 // has proved.
 //
-// A proof stays true. So it may come late or twice, and the cell leader needs no confirm round
-// after it. The cell leader need not wait for KeepAlives either: their answers go to a process that
-// has ended.
+// A proof stays true. So it may come late or twice, and the Raft leader needs no confirm round
+// after it. The Raft leader need not wait for KeepAlives either: their responses go to a process
+// that has exited.

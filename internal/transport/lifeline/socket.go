@@ -36,13 +36,13 @@ type Network interface {
 	SocketOf(net.Conn) (Socket, error)
 }
 
-// These errors say why a process is not covered. People read them in Status.
+// These errors say why a process has no crash detection. People read them in Status.
 var (
 	// ErrUnsupported means that this process can have no lifeline, however often it tries.
 	ErrUnsupported = errors.New("no lifeline is possible here")
 	// ErrUnsigned means that the connection was made, and signed segments did not get through.
 	ErrUnsigned = errors.New("a proxy or NAT is in between")
-	// ErrRefused means that the member answered, and keeps no lifeline now.
+	// ErrRefused means that the member responded, and keeps no lifeline now.
 	ErrRefused = errors.New("the member keeps no lifeline")
 
 	errOlderLeader = errors.New("the cell leader has an older release")

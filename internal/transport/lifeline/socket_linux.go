@@ -12,9 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// keepAlive keeps connection tracking from forgetting a lifeline, which is silent for as long as
-// the sessions stay the same. It also ends a lifeline if the other machine has not answered for 15
-// s.
+// keepAlive keeps connection tracking from forgetting a lifeline, which is idle for as long as the
+// sessions stay the same. It also ends a lifeline if the other machine has not responded for 15 s.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 5}
 
 var errNoSignatures = fmt.Errorf(
@@ -210,7 +209,7 @@ func (s *kernelSocket) Reset() {
 	_ = s.conn.Close()
 	// If other code has closed the descriptor, the mapping is the last reference, and removing it
 	// would send a signed FIN from a process that lives. So the mapping then stays until the
-	// process ends.
+	// process exits.
 	if resets && s.mapping != nil {
 		_ = unix.Munmap(s.mapping)
 		s.mapping = nil

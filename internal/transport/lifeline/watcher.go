@@ -26,7 +26,7 @@ type Watcher struct {
 		streams     map[net.Conn]struct{} // all lifelines, also while they are being armed
 		armed       int                   // the number of armed lifelines
 		unarmed     map[string]time.Time  // for each holder, when its last attempt failed with ErrUnsigned
-		olderLeader bool                  // the cell leader has a release that ignores proofs
+		olderLeader bool                  // the Raft leader has a release that ignores proofs
 	}
 }
 
@@ -92,7 +92,7 @@ func readUntilFIN(c Conn) ([]uint64, error) {
 	}
 }
 
-// SetOlderLeader says whether the cell leader has a release that ignores proofs. A holder learns
+// SetOlderLeader says whether the Raft leader has a release that ignores proofs. A holder learns
 // this only while it arms a lifeline. So a change ends all lifelines without a proof, and their
 // holders arm new ones.
 func (w *Watcher) SetOlderLeader(older bool) {

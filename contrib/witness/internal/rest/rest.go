@@ -13,8 +13,8 @@ import (
 	"unicode"
 )
 
-// bodyBytesMax limits the body of an answer. A register's value has less than 1 KiB, and Kubernetes
-// adds its own fields.
+// bodyBytesMax limits the body of a response. A register's value has less than 1 KiB, and
+// Kubernetes adds its own fields.
 const bodyBytesMax = 64 << 10
 
 // Answer is an HTTP response whose body has been read.
@@ -24,7 +24,7 @@ type Answer struct {
 	Body   []byte
 }
 
-// WithRetryAfter adds the delay in the answer's Retry-After header to err, if there is such a
+// WithRetryAfter adds the delay in the response's Retry-After header to err, if there is such a
 // header. A cell reads the delay with the error's method RetryAfter.
 func (a *Answer) WithRetryAfter(err error) error {
 	text := a.Header.Get("Retry-After")
@@ -77,8 +77,8 @@ func WithoutRedirects(c http.Client) *http.Client {
 	return &c
 }
 
-// Do sends a request and reads the whole answer, whatever its status is. The context of the request
-// limits the whole call.
+// Do sends a request and reads the whole response, whatever its status is. The context of the
+// request limits the whole call.
 func Do(c *http.Client, q *http.Request) (*Answer, error) {
 	r, err := c.Do(q)
 	if err != nil {

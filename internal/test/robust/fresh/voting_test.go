@@ -355,7 +355,7 @@ func (m voting) offer(s cellState, term uint8, then after) {
 	}
 }
 
-// grants reports whether votes.Claim.Judge lets a leader replace member old, when the voters are v.
+// grants reports whether votes.Claim.Check lets a leader replace member old, when the voters are v.
 // The leader knows only that the member is unreachable.
 func (s *cellState) grants(v uint8, old int) bool {
 	const after = time.Minute

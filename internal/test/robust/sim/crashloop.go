@@ -79,7 +79,7 @@ func (f *fleet) crashEachTerm(lockDelay time.Duration) {
 		if leader == nil || leader.link.replica != r {
 			return false
 		}
-		time.Sleep(time.Second) // The previous leader's card is still listed for a moment.
+		time.Sleep(time.Second) // The previous leader's registration is still listed for a moment.
 		return f.allWaitToLead(leader)
 	})
 	close(loop.armed)

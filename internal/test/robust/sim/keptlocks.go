@@ -135,7 +135,7 @@ func (k *heldLocks) holdPermit(ctx context.Context, holder *link, path string) e
 	return nil
 }
 
-// holdBarrier closes a barrier for ever, and lets the remote worker wait for it.
+// holdBarrier closes a barrier forever, and lets the remote worker wait for it.
 func (k *heldLocks) holdBarrier(ctx context.Context, c *chubby.Client, path string) error {
 	held, _ := recipes.NewBarrier(c, path) // fails only for a bad path
 	if _, err := held.Hold(ctx); err != nil {

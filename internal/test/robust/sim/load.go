@@ -203,7 +203,7 @@ func (f *fleet) killLeaderUnderLoad() {
 		rng := rand.New(rand.NewPCG(f.rng.Uint64(), 0))
 		loads = append(loads, startTask(func(ctx context.Context) { fault.inject(ctx, f, rng, p) }))
 	}
-	if !hasWitness(f) { // in a pair the victim would go on alone meanwhile, and the cell would wait for it
+	if !hasWitness(f) { // in a pair the victim would continue alone meanwhile, and the cell would wait for it
 		f.sleep(5 * time.Second)
 	}
 	f.stop(r, powerCut)

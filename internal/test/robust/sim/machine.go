@@ -13,7 +13,7 @@ import (
 // networkFaults are the faults of the network that memnet does not simulate.
 type networkFaults struct {
 	narrowHost atomic.Pointer[string] // the machine whose large messages are lost
-	nameDelay  atomic.Int64           // how long the name service takes for an answer, in nanoseconds
+	nameDelay  atomic.Int64           // how long the name service takes for a response, in nanoseconds
 }
 
 // packetBytesMax is the size of the largest write that gets through a network that loses large

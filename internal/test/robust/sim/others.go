@@ -45,7 +45,7 @@ func (r *run) runForeignCell(i int, d time.Duration) bool {
 	return true
 }
 
-// overtakeSnapshot delays a node's own snapshot until the node has got a newer one from the cell
+// overtakeSnapshot delays a node's own snapshot until the node has got a newer one from the Raft
 // leader. The node must then continue from the newer snapshot, without a restart.
 func (r *run) overtakeSnapshot(f Fault) bool {
 	defer r.alone()()

@@ -81,7 +81,7 @@ func (r *run) dieBeforeVote(f Fault) bool {
 		readers.Go(func() {
 			for ; reads.Err() == nil; pause(reads, time.Millisecond) {
 				call, cancel := context.WithTimeout(reads, r.plan.Heartbeat)
-				_, _ = node.Members(call) // the leader answers this only after a quorum check
+				_, _ = node.Members(call) // the leader responds to this only after a quorum check
 				cancel()
 			}
 		})

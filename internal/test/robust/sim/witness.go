@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// register is a witness's register behind a bad network. Answers are slow, requests and answers get
-// lost or hang, some writes happen long after their caller has given up, and now and then the
+// register is a witness's register behind a bad network. Responses are slow, requests and responses
+// get lost or hang, some writes happen long after their caller has given up, and now and then the
 // register is down.
 type register struct {
 	logf        func(format string, args ...any) // logs each write
@@ -31,7 +31,7 @@ type callOutcome int
 const (
 	answered     callOutcome = iota
 	requestLost              // the request is lost
-	answerLost               // the call is executed, and its answer is lost
+	answerLost               // the call is executed, and its response is lost
 	executedLate             // the call fails, and is executed later
 	hangs
 	callOutcomeCount

@@ -15,13 +15,13 @@ type Backoff struct {
 }
 
 // Next returns the next pause.
-func (p *Backoff) Next() time.Duration {
-	p.last = min(max(2*p.last, p.Min), p.Max)
-	return Jitter(p.last)
+func (b *Backoff) Next() time.Duration {
+	b.last = min(max(2*b.last, b.Min), b.Max)
+	return Jitter(b.last)
 }
 
 // Reset makes the next pause start at Min again.
-func (p *Backoff) Reset() { p.last = 0 }
+func (b *Backoff) Reset() { b.last = 0 }
 
 // Jitter returns a random duration between 3/4 of d and d, so that nodes that started together do
 // not ask in step.
@@ -38,9 +38,9 @@ func Retries() Backoff { return Backoff{Min: Retry, Max: 50 * Retry} }
 // anyway, so work that can wait for the next Tick costs less.
 const Tick = 50 * time.Millisecond
 
-// UntilNextTick returns the time until the wall clock reaches the next multiple of every. Periodic tasks
-// that wait in this way run at the same moment, so an idle process wakes up once for all of them.
-// Wake-ups are expensive.
+// UntilNextTick returns the time until the wall clock reaches the next multiple of every. Periodic
+// tasks that wait in this way run at the same moment, so an idle process wakes up once for all of
+// them. Wake-ups are expensive.
 //
 // A multiple that is very close is skipped: the caller's timer for it has fired slightly early by
 // the wall clock.
@@ -53,7 +53,7 @@ func UntilNextTick(every time.Duration) time.Duration {
 }
 
 // AlignToTick shortens wait so that it ends when the wall clock reaches a multiple of every (see
-// Together). A wait shorter than every is returned unchanged.
+// UntilNextTick). A wait shorter than every is returned unchanged.
 func AlignToTick(wait, every time.Duration) time.Duration {
 	if wait < every {
 		return wait
@@ -61,7 +61,7 @@ func AlignToTick(wait, every time.Duration) time.Duration {
 	return wait - (time.Duration(time.Now().UnixNano())+wait)%every
 }
 
-// Yield sometimes lets other goroutines run. Calls that answer from memory and never block must
+// Yield sometimes lets other goroutines run. Calls that respond from memory and never block must
 // call it. Go preempts a goroutine only after 10 ms. With dozens of callers reading in a loop, a
 // heartbeat would wait for all their time slices, and the cell would elect another leader. One call
 // in 64 yields, so a time slice takes some 50 µs. One in 256 is too rare to prevent elections.

@@ -10,14 +10,14 @@ import (
 	"github.com/chubbygo/chubby/internal/state/level"
 )
 
-// leaderConn is the stream to the cell leader, for a Client that caches. If no address leads to the
+// leaderConn is the stream to the Raft leader, for a Client that caches. If no address leads to the
 // leader, as behind a load balancer, it is the stream to a member that forwards the calls.
 type leaderConn struct{ conn *memberConn }
 
 // leaderSearchInterval is the pause before the members are asked again which of them leads.
 const leaderSearchInterval = 100 * time.Millisecond
 
-// pollTimeout is how long a cache's poll may go unanswered before its member counts as gone.
+// pollTimeout is how long a cache's poll may wait for a response before its member counts as gone.
 const pollTimeout = wire.PollTime + wire.CallTime
 
 func (l leaderConn) Call(ctx context.Context, k wire.Kind, payload []byte) ([]byte, error) {
@@ -28,7 +28,7 @@ func (l leaderConn) Call(ctx context.Context, k wire.Kind, payload []byte) ([]by
 	return l.conn.call(ctx, k, payload, timeout)
 }
 
-// Line waits until it has found the cell leader, or a member that forwards to it.
+// Line waits until it has found the Raft leader, or a member that forwards to it.
 func (r *Backend) Line(ctx context.Context) (cell.Line, error) {
 	ctx, cancel := context.WithTimeout(ctx, cache.ClientLease)
 	defer cancel()

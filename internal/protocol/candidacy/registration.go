@@ -1,8 +1,8 @@
 // Package candidacy lets the candidates of an application's election agree on who leads next.
 //
 // An election is a lock with a fair queue. A candidate with a priority keeps an ephemeral file, its
-// [Card], below the path of the election. All candidates sort the cards in the same way, and only
-// the first waits in the queue. The state machine knows nothing of this.
+// [Registration], below the path of the election. All candidates sort the registrations in the same
+// way, and only the first waits in the queue. The state machine knows nothing of this.
 //
 // [Election] is what a candidate has read, and [Decide] is the pure function that says what it does
 // then. [Candidate] and [Switchover] do the reading, writing and waiting. argument.go has the rules.
@@ -15,7 +15,7 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/rule"
 )
 
-// Dir returns the directory of the cards of the election at path.
+// Dir returns the directory of the registrations of the election at path.
 func Dir(path string) string { return path + "/.candidates" }
 
 // invitationPrefix returns how the files of switchovers in the election at path begin.
@@ -27,19 +27,20 @@ func invitationFile(path string, generation uint64) string {
 	return fmt.Sprint(invitationPrefix(path), generation)
 }
 
-// CardPrefix returns how the paths of a session's cards begin. The Raft leader recognizes standbys
-// by this prefix, so it must be the same in all releases.
+// CardPrefix returns how the paths of a session's registrations begin. The Raft leader recognizes
+// standbys by this prefix, so it must be the same in all releases.
 func CardPrefix(path string, session uint64) string {
 	return fmt.Sprintf("%s/%d-", Dir(path), session)
 }
 
-// cardFile returns the file of a card. number tells the campaigns of one session apart.
-func cardFile(path string, session, number uint64) string {
+// registrationFile returns the file of a registration. number tells the campaigns of one session
+// apart.
+func registrationFile(path string, session, number uint64) string {
 	return fmt.Sprint(CardPrefix(path, session), number)
 }
 
-// Registration is what a candidate tells the others. Candidates of different releases read each other's
-// cards: add fields, and never rename one or change its meaning.
+// Registration is what a candidate tells the others. Candidates of different releases read each
+// other's registrations: add fields, and never rename one or change its meaning.
 type Registration struct {
 	Session  uint64 `json:"session,string"`
 	Name     string `json:"name"` // of the session
@@ -52,12 +53,13 @@ type Registration struct {
 	Insists bool   `json:"insists,omitzero"` // it was passed over too often, and makes no more room
 	Asks    uint64 `json:"asks,omitzero"`    // the leader with this generation is to step down
 	Invited bool   `json:"invited,omitzero"` // it asks, or leads, because of a switchover
-	Stops   bool   `json:"stops,omitzero"`   // it has led until its program stopped it; the card goes next
+	Stops   bool   `json:"stops,omitzero"`   // it has led until its program stopped it; the registration goes next
 
-	// Confirms means that this candidate, when it leads, confirms new cards and so proves that it is
-	// alive. Candidates of older releases do not, so nobody may wait for their confirmation.
+	// Confirms means that this candidate, when it leads, confirms new registrations and so proves that
+	// it is alive. Candidates of older releases do not, so nobody may wait for their confirmation.
 	Confirms bool `json:"confirms,omitzero"`
-	// Confirmed is the revision at which the newest card that this leader has confirmed was created.
+	// Confirmed is the revision at which the newest registration that this leader has confirmed was
+	// created.
 	Confirmed uint64 `json:"confirmed,omitzero"`
 
 	// Stuck means that this leader's function has long ignored its cancelled context. It is only shown
@@ -68,11 +70,11 @@ type Registration struct {
 	created uint64 // the revision at which the file was made
 }
 
-// yieldsToPreempt reports whether a leader with this card steps down for a higher priority.
+// yieldsToPreempt reports whether a leader with this registration steps down for a higher priority.
 func (c *Registration) yieldsToPreempt() bool { return !c.Insists && !c.Invited }
 
-// parseCard decodes the file of a card. It reports false for anything else.
-func parseCard(data []byte) (Registration, bool) {
+// parseRegistration decodes the file of a registration. It reports false for anything else.
+func parseRegistration(data []byte) (Registration, bool) {
 	var c Registration
 	err := json.Unmarshal(data, &c)
 	return c, err == nil && c.Session != 0 && (c.Name == "" || rule.CheckName(c.Name) == nil)
@@ -84,7 +86,7 @@ type invitation struct {
 	To         string `json:"to"`         // the successor's name; "" is the first in the order
 }
 
-// encode returns the file of a Card or an invitation.
+// encode returns the file of a Registration or an invitation.
 func encode[T Registration | invitation](v T) []byte {
 	data, _ := json.Marshal(v) // these types have nothing that JSON refuses
 	return data

@@ -144,7 +144,7 @@ func FuzzParseNote(f *testing.F) {
 	f.Add([]byte(`{"Cell":"c","Witness":"witness/W","Term":2,"Holders":["a.1","b.1"],"Writes":3,"Acked":{"Term":2,"Index":9}}`))
 	f.Add([]byte(`{"Holders":["a.1"],"Term":"two"}`))
 	f.Fuzz(func(t *testing.T, value []byte) {
-		n, ok := parseNote(value)
+		n, ok := parseValue(value)
 		if !ok && !reflect.DeepEqual(n, registerValue{}) {
 			t.Errorf("a value that is no note gives %+v", n)
 		}

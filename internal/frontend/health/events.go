@@ -118,16 +118,16 @@ func Holder(l *chubby.HeldLock) string {
 	return text
 }
 
-// LastHour merges the events in the members' answers with named, the events from an Overview, and
-// sorts them by time. Events about silent members come from all answers, because each member knows
-// them only for the time when it led the cell. The other events come from the member that has run
-// longest. LastHour also returns the Status of that member, or nil if no member reports events.
+// LastHour merges the events in the members' responses with named, the events from an Overview, and
+// sorts them by time. Events about unreachable members come from all responses, because each member
+// knows them only for the time when it led the cell. The other events come from the member that has
+// run longest. LastHour also returns the Status of that member, or nil if no member reports events.
 func LastHour(
 	answers []chubby.Probed, named []chubby.PastEvent,
 ) (events []chubby.PastEvent, longest *chubby.Status) {
 	for i := range answers {
 		s := &answers[i].Status
-		if answers[i].Err != nil || s.Began.IsZero() { // the node is silent, or has an older release
+		if answers[i].Err != nil || s.Began.IsZero() { // the node is unreachable, or has an older release
 			continue
 		}
 		if longest == nil || s.Began.Before(longest.Began) {

@@ -11,9 +11,9 @@ import (
 // valueBytesMax is the size of the largest register value that is decoded.
 const valueBytesMax = 4 << 10
 
-// registerValue is the value in the register, as JSON. Releases of feature level 5 may know only the fields
-// up to Free, and drop the others when they write. So the zero value of each other field claims
-// nothing.
+// registerValue is the value in the register, as JSON. Releases of feature level 5 may know only
+// the fields up to Free, and drop the others when they write. So the zero value of each other field
+// claims nothing.
 type registerValue struct {
 	Cell    string          // the cell's id
 	Witness raft.ServerID   // the witness's server id in raft's configuration
@@ -29,20 +29,20 @@ type registerValue struct {
 	Diskless  Lineage  `json:",omitzero"` // set if the members have no disks
 }
 
-// Lineage names a cell without disks. After a restart of all its members, such a cell is founded
-// again with the same name and a greater epoch.
+// Lineage names a cell without disks. After a restart of all its members, such a cell is
+// bootstrapped again with the same name and a greater epoch.
 type Lineage struct {
 	Name  string
 	Epoch uint64
 }
 
-// isSuccessorOf reports whether l is a later founding of the cell old.
+// isSuccessorOf reports whether l is a later bootstrap of the cell old.
 func (l Lineage) isSuccessorOf(old Lineage) bool {
 	return old != Lineage{} && l.Name == old.Name && l.Epoch > old.Epoch
 }
 
-// parseNote decodes a register's value, and reports whether it is a note.
-func parseNote(value []byte) (n registerValue, ok bool) {
+// parseValue decodes a register's value, and reports whether it is a registerValue.
+func parseValue(value []byte) (n registerValue, ok bool) {
 	if len(value) > valueBytesMax || json.Unmarshal(value, &n) != nil {
 		return registerValue{}, false
 	}
@@ -57,7 +57,7 @@ func (n *registerValue) setHolders(term uint64, holders []raft.ServerID) {
 	}
 }
 
-// seenBy returns what the note means to a node whose log ends at last.
+// seenBy returns what the value means to a node whose log ends at last.
 func (n *registerValue) seenBy(self raft.ServerID, last Position) Seen {
 	holder := slices.Contains(n.Holders, self)
 	return Seen{
@@ -67,9 +67,9 @@ func (n *registerValue) seenBy(self raft.ServerID, last Position) Seen {
 	}
 }
 
-// provesOldDisk reports whether the note proves that a candidate's disk was set back. The candidate
-// asks for a vote in term, and its log ends at last. A node that went on alone was in the note's
-// term, or about to stand for it, so it never asks for a lower term.
+// provesOldDisk reports whether the value proves that a candidate's disk was rolled back. The
+// candidate asks for a vote in term, and its log ends at last. A node that continued alone was in
+// the value's term, or about to campaign in it, so it never asks for a lower term.
 func (n *registerValue) provesOldDisk(self raft.ServerID, term uint64, last Position) bool {
 	if !slices.Contains(n.Holders, self) {
 		return false // the node gets no vote anyway, unless its log covers Acked
