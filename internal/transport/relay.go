@@ -12,6 +12,7 @@ import (
 
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/protocol/witness"
+	"github.com/chubbygo/chubby/internal/transport/dns"
 )
 
 // The route between two members may break while both reach a third member. Then the streams between
@@ -117,7 +118,7 @@ func (p *peer) openRelayedStream(purpose purpose) (*Stream, error) {
 	if len(others) == 0 {
 		return nil, errors.New("there is no other member")
 	}
-	conn, err := dialStaggered(p.ctx, others, func(ctx context.Context, by string) (net.Conn, error) {
+	conn, err := dns.DialStaggered(p.ctx, others, func(ctx context.Context, by string) (net.Conn, error) {
 		return p.t.connectThrough(ctx, raft.ServerID(by), p.id)
 	})
 	if err != nil {
@@ -143,7 +144,7 @@ func (t *Transport) relayCandidates(target raft.ServerID) []string {
 		}
 	}
 	slices.Sort(list)
-	return list[:min(len(list), maxDialAddrs)]
+	return list[:min(len(list), dns.MaxDialAddrs)]
 }
 
 // relayedConn is a connection to one member through another member.

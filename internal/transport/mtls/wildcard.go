@@ -1,8 +1,6 @@
-package transport
+package mtls
 
 import (
-	"crypto/tls"
-	"crypto/x509"
 	"slices"
 	"strings"
 )
@@ -21,16 +19,17 @@ func wildcardOf(id string) string {
 	return "*." + domain
 }
 
-// isProvedByWildcard reports whether a wildcard in the other side's certificate proves its ID.
-func (t *Transport) isProvedByWildcard(p PeerInfo) bool {
-	wildcard := wildcardOf(p.ID)
-	if wildcard == "" || !slices.Contains(p.Names, wildcard) {
+// IsProvedByWildcard reports whether a wildcard among the names in the other side's certificate
+// proves its id. ownID is empty for a remote client.
+func (s *Security) IsProvedByWildcard(id string, names []string, ownID string) bool {
+	wildcard := wildcardOf(id)
+	if wildcard == "" || !slices.Contains(names, wildcard) {
 		return false
 	}
-	if t.cfg.ID == "" {
+	if ownID == "" {
 		return true // a dialled client trusts every node of the authority, whatever its ID
 	}
-	return wildcard == wildcardOf(t.cfg.ID) && t.cfg.Security.ownCert.hasOnlyWildcard(wildcard, t.cfg.ID)
+	return wildcard == wildcardOf(ownID) && s.ownCert.hasOnlyWildcard(wildcard, ownID)
 }
 
 // hasOnlyWildcard reports whether this node's certificates have the wildcard, and none has the
@@ -40,13 +39,4 @@ func (o *ownCertificate) hasOnlyWildcard(wildcard, id string) bool {
 	defer o.mu.Unlock()
 	names := slices.Concat(o.staticNames, o.lastRequests[0].names, o.lastRequests[1].names)
 	return slices.Contains(names, wildcard) && !slices.Contains(names, id)
-}
-
-// leafOf returns the leaf certificate of a chain, or nil if it cannot be parsed.
-func leafOf(c *tls.Certificate) *x509.Certificate {
-	if c.Leaf != nil || len(c.Certificate) == 0 {
-		return c.Leaf
-	}
-	leaf, _ := x509.ParseCertificate(c.Certificate[0])
-	return leaf
 }

@@ -1,4 +1,4 @@
-package transport
+package connlimit
 
 import (
 	"net"
@@ -8,12 +8,12 @@ import (
 	"time"
 )
 
-// pendingConns bounds connections that cost their other end nothing to keep open: those that have
+// Pending bounds connections that cost their other end nothing to keep open: those that have
 // sent nothing yet, and those that only ask a question. It has few slots. If all are taken, a new
 // connection still gets one, because the oldest connection of the host with the most connections is
 // closed. So a host that holds many connections evicts its own, and a peer that finishes quickly is
 // not affected.
-type pendingConns struct {
+type Pending struct {
 	slots chan struct{} // semaphore for the goroutines that serve pending connections
 	mu    struct {
 		sync.Mutex
@@ -31,12 +31,13 @@ type pendingConn struct {
 // moment to read what has arrived.
 const evictionGrace = 50 * time.Millisecond
 
-func newPendingConns(size int) *pendingConns { return &pendingConns{slots: make(chan struct{}, size)} }
+// NewPending returns a Pending with size slots.
+func NewPending(size int) *Pending { return &Pending{slots: make(chan struct{}, size)} }
 
-// acquire waits for a slot for conn until stop is closed, and reports whether it got one. release
+// Acquire waits for a slot for conn until stop is closed, and reports whether it got one. Release
 // gives the slot back.
-func (l *pendingConns) acquire(conn net.Conn, stop <-chan struct{}) bool {
-	host := hostOf(conn.RemoteAddr())
+func (l *Pending) Acquire(conn net.Conn, stop <-chan struct{}) bool {
+	host := HostOf(conn.RemoteAddr())
 	for entered := false; !entered; {
 		select {
 		case l.slots <- struct{}{}:
@@ -63,18 +64,21 @@ func (l *pendingConns) acquire(conn net.Conn, stop <-chan struct{}) bool {
 	return true
 }
 
-// release gives back the slot of conn. It does not close conn.
-func (l *pendingConns) release(conn net.Conn) {
+// Release gives back the slot of conn. It does not close conn.
+func (l *Pending) Release(conn net.Conn) {
 	l.mu.Lock()
 	l.mu.conns = slices.DeleteFunc(l.mu.conns, func(v pendingConn) bool { return v.conn == conn })
 	l.mu.Unlock()
 	<-l.slots
 }
 
+// Len returns how many slots are taken.
+func (l *Pending) Len() int { return len(l.slots) }
+
 // evict closes the oldest connection of the host that has the most, counting one more for the host
 // newcomer. If that connection is younger than evictionGrace, evict closes nothing and returns the
 // time that is left.
-func (l *pendingConns) evict(newcomer string) time.Duration {
+func (l *Pending) evict(newcomer string) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	counts := map[string]int{newcomer: 1}
@@ -96,9 +100,9 @@ func (l *pendingConns) evict(newcomer string) time.Duration {
 	return 0
 }
 
-// hostOf returns the host of an address. For IPv6 it returns the /64 network, because one host can
+// HostOf returns the host of an address. For IPv6 it returns the /64 network, because one host can
 // use any address in it.
-func hostOf(a net.Addr) string {
+func HostOf(a net.Addr) string {
 	if a == nil {
 		return ""
 	}

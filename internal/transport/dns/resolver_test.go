@@ -1,4 +1,4 @@
-package transport
+package dns
 
 import (
 	"context"
@@ -15,12 +15,20 @@ import (
 	"time"
 )
 
-// testNames returns a resolver that looks up DNS names with ask. Its goroutines exit with the test.
-func testNames(t *testing.T, ask func(ctx context.Context, host string) ([]string, error)) *resolver {
-	ctx, cancel := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	t.Cleanup(func() { cancel(); wg.Wait() })
-	return &resolver{ctx: ctx, tryGo: func(f func()) bool { wg.Go(f); return true }, lookupHost: ask}
+// testOwner is an Owner that is closed when the test is over.
+type testOwner struct {
+	ctx context.Context
+	wg  sync.WaitGroup
+}
+
+func (o *testOwner) Life() context.Context { return o.ctx }
+func (o *testOwner) TryGo(f func()) bool   { o.wg.Go(f); return true }
+
+// testNames returns a Resolver that looks up DNS names with ask. Its goroutines exit with the test.
+func testNames(t *testing.T, ask LookupFunc) *Resolver {
+	owner := &testOwner{ctx: t.Context()}
+	t.Cleanup(owner.wg.Wait)
+	return NewResolver(owner, ask, net.ErrClosed)
 }
 
 // A DNS lookup continues after its caller times out, so a later attempt gets the result without a
@@ -36,7 +44,7 @@ func TestDNSLookupContinuesAfterCallerTimesOut(t *testing.T) {
 		began := time.Now()
 		for attempt := 1; ; attempt++ {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-			ips, err := n.resolve(ctx, "web-0")
+			ips, err := n.lookupIPs(ctx, "web-0")
 			cancel()
 			if err == nil {
 				if !slices.Equal(ips, []string{"10.0.0.1"}) || asked != 1 || time.Since(began) != 6*time.Second {
@@ -49,15 +57,15 @@ func TestDNSLookupContinuesAfterCallerTimesOut(t *testing.T) {
 			}
 		}
 		time.Sleep(lookupTTL)
-		if _, err := n.resolve(t.Context(), "web-0"); err != nil || asked != 1 {
+		if _, err := n.lookupIPs(t.Context(), "web-0"); err != nil || asked != 1 {
 			t.Errorf("soon afterwards: %d questions, %v", asked, err)
 		}
 		time.Sleep(time.Second)
-		if _, err := n.resolve(t.Context(), "web-0"); err != nil || asked != 2 {
+		if _, err := n.lookupIPs(t.Context(), "web-0"); err != nil || asked != 2 {
 			t.Errorf("an old answer was used: %d questions, %v", asked, err)
 		}
 		n.forget("web-0")
-		if _, err := n.resolve(t.Context(), "web-0"); err != nil || asked != 3 {
+		if _, err := n.lookupIPs(t.Context(), "web-0"); err != nil || asked != 3 {
 			t.Errorf("an answer that led nowhere was used: %d questions, %v", asked, err)
 		}
 	})
@@ -92,7 +100,7 @@ func TestDialUsesFirstAddressThatConnects(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ended := make(chan string, len(test.addrs))
 				began := time.Now()
-				conn, err := dialStaggered(t.Context(), test.addrs, func(ctx context.Context, addr string) (net.Conn, error) {
+				conn, err := DialStaggered(t.Context(), test.addrs, func(ctx context.Context, addr string) (net.Conn, error) {
 					ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 					defer cancel()
 					switch addr {
@@ -124,7 +132,7 @@ func TestDialUsesFirstAddressThatConnects(t *testing.T) {
 	// Both addresses connect, but the first connects too late, so its connection must be closed.
 	synctest.Test(t, func(t *testing.T) {
 		ended := make(chan string, 2)
-		conn, err := dialStaggered(t.Context(), []string{"a", "b"}, func(_ context.Context, addr string) (net.Conn, error) {
+		conn, err := DialStaggered(t.Context(), []string{"a", "b"}, func(_ context.Context, addr string) (net.Conn, error) {
 			time.Sleep(map[string]time.Duration{"a": time.Second, "b": 100 * time.Millisecond}[addr])
 			return closed{ended: ended, addr: addr}, nil
 		})
@@ -133,13 +141,6 @@ func TestDialUsesFirstAddressThatConnects(t *testing.T) {
 		}
 	})
 }
-
-// listener is a net.Listener that has an address and accepts no connections.
-type listener struct{ at string }
-
-func (l listener) Accept() (net.Conn, error) { return nil, net.ErrClosed }
-func (l listener) Close() error              { return nil }
-func (l listener) Addr() net.Addr            { return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(l.at)) }
 
 // If a DNS name has equally many IPv4 and IPv6 addresses, a node uses only one kind, so that it
 // does not count each machine twice.
@@ -168,10 +169,8 @@ func TestResolveReturnsOneAddressPerMachine(t *testing.T) {
 		{"the name service fails", "orders:1", "[::]:1", nil, broken, "", "server misbehaving"},
 		{"too many for a cell", "orders:1", "[::]:1", many, nil, "", "resolves to 129 addresses, but at most 128"},
 	} {
-		tr := &Transport{listener: listener{c.listen}}
 		n := testNames(t, func(context.Context, string) ([]string, error) { return c.ips, c.err })
-		tr.resolver.ctx, tr.resolver.tryGo, tr.resolver.lookupHost = n.ctx, n.tryGo, n.lookupHost
-		got, err := tr.Resolve(t.Context(), c.addr)
+		got, err := n.Resolve(t.Context(), c.addr, net.TCPAddrFromAddrPort(netip.MustParseAddrPort(c.listen)))
 		if strings.Join(got, " ") != c.want || (err != nil) != (c.fails != "") || err != nil && !strings.Contains(err.Error(), c.fails) {
 			t.Errorf("%s: %v, %v, want %s%s", c.name, got, err, c.want, c.fails)
 		}
@@ -190,12 +189,10 @@ func TestSlowDNSDoesNotBlockResolve(t *testing.T) {
 			time.Sleep(5 * time.Second)
 			return []string{"10.0.0.1"}, ctx.Err()
 		})
-		tr := new(Transport)
-		tr.resolver.ctx, tr.resolver.tryGo, tr.resolver.lookupHost = n.ctx, n.tryGo, n.lookupHost
 		for round := range 6 {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second-time.Millisecond)
 			began := time.Now()
-			list, err := tr.Resolve(ctx, "orders:1")
+			list, err := n.Resolve(ctx, "orders:1", nil)
 			cancel()
 			if took := time.Since(began); took >= time.Second || (round < 5) != errors.Is(err, context.DeadlineExceeded) || asked.Load() != 1 {
 				t.Errorf("round %d: %v, %v after %v and %d questions", round, list, err, took, asked.Load())

@@ -1,16 +1,11 @@
-package transport
+package connlimit
 
 import (
-	"crypto/tls"
-	"errors"
 	"net"
 	"net/netip"
 	"strings"
-	"sync"
 	"testing"
 	"time"
-
-	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
 // fakeConn is a connection that notes its end.
@@ -37,12 +32,12 @@ func TestPendingMakesRoom(t *testing.T) {
 		"an IPv4 address in IPv6 is no host": {"1.1.1.1:1 [::ffff:2.2.2.2]:1 [::ffff:3.3.3.3]:1 3.3.3.3:1 4.4.4.4:1", 2},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newPendingConns(4)
+			l := NewPending(4)
 			var conns []*fakeConn
 			come := strings.Fields(c.come)
 			for _, from := range come[:4] {
 				conns = append(conns, &fakeConn{from: from})
-				if !l.acquire(conns[len(conns)-1], nil) {
+				if !l.Acquire(conns[len(conns)-1], nil) {
 					t.Fatal("no place")
 				}
 			}
@@ -51,7 +46,7 @@ func TestPendingMakesRoom(t *testing.T) {
 			}
 			stop := make(chan struct{})
 			close(stop)
-			if l.acquire(&fakeConn{from: come[4]}, stop) {
+			if l.Acquire(&fakeConn{from: come[4]}, stop) {
 				t.Error("a place that nobody has left")
 			}
 			for i, x := range conns {
@@ -59,36 +54,14 @@ func TestPendingMakesRoom(t *testing.T) {
 					t.Errorf("%s closed: %v", x.from, x.closed)
 				}
 			}
-			l.release(conns[c.out])
+			l.Release(conns[c.out])
 			last := &fakeConn{from: come[4]}
-			if !l.acquire(last, nil) {
+			if !l.Acquire(last, nil) {
 				t.Error("no place after somebody has left")
 			}
+			if l.Release(last); len(l.mu.conns) != 3 {
+				t.Error("a released connection is still listed")
+			}
 		})
-	}
-}
-
-// A stranger's certificates are read up to a bound, and not kept waiting for.
-func TestGiantHandshake(t *testing.T) {
-	ca := newAuthority(t)
-	here, there := net.Pipe()
-	defer there.Close()
-	for _, c := range []net.Conn{here, there} {
-		if err := c.SetDeadline(time.Now().Add(30 * time.Second)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	big := ca.issue(t, "n1")
-	for range 100 {
-		big.Certificates[0].Certificate = append(big.Certificates[0].Certificate, ca.cert.Raw)
-	}
-	big.InsecureSkipVerify, big.NextProtos = true, []string{alpnProtocol}
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer here.Close()
-	wg.Go(func() { _ = tls.Client(here, big).Handshake() })
-	_, _, err := mustSecurity(t, ca.issue(t, "n2"), nil, "n2").handshake(there, false)
-	if !errors.Is(err, fault.ErrTooLarge) || !strings.Contains(err.Error(), "shorter certificates") {
-		t.Errorf("got %v, want ErrTooLarge", err)
 	}
 }

@@ -1,4 +1,4 @@
-package transport
+package connlimit
 
 import (
 	"net"
@@ -7,7 +7,12 @@ import (
 	"sync"
 )
 
-// handshakeQueue bounds how many TLS handshakes run at a time. If thousands of clients reconnected
+const (
+	extraMemberHandshakes = 64     // handshakes beyond a queue's slots that only members get
+	maxQueuedHandshakes   = 20_000 // connections that wait for their handshake
+)
+
+// HandshakeQueue bounds how many TLS handshakes run at a time. If thousands of clients reconnected
 // and all their handshakes ran together, all would finish at the same time, and too late. A
 // handshake that has a slot keeps it, because half a handshake is wasted work. Waiting hosts are
 // served in turn, and the connections of one host in order.
@@ -19,7 +24,7 @@ import (
 // A handshake mostly waits for the other side, and computes for half a millisecond. If hundreds
 // computed at once, raft's goroutines would wait behind them for longer than a heartbeat may take,
 // and the cell would hold one election after another. So only a few compute at a time.
-type handshakeQueue struct {
+type HandshakeQueue struct {
 	cpuSlots chan struct{} // semaphore for the handshakes that use the CPU
 
 	mu           sync.Mutex
@@ -36,9 +41,11 @@ type handshakeWaiter struct {
 	granted chan bool // receives true with a slot, or false if the queue is full; capacity 1
 }
 
-func newHandshakeQueue(slots int) *handshakeQueue {
-	return &handshakeQueue{
-		cpuSlots:    make(chan struct{}, handshakesPerCPU*runtime.GOMAXPROCS(0)),
+// NewHandshakeQueue returns a queue that runs slots handshakes at a time, of which cpuSlots may
+// compute at a time.
+func NewHandshakeQueue(slots, cpuSlots int) *HandshakeQueue {
+	return &HandshakeQueue{
+		cpuSlots:    make(chan struct{}, cpuSlots),
 		freeSlots:   slots,
 		slotsByHost: make(map[string]int),
 		memberHosts: make(map[string]bool),
@@ -46,9 +53,9 @@ func newHandshakeQueue(slots int) *handshakeQueue {
 	}
 }
 
-// addMemberHost records that a member runs on host: this node has dialled a member there, or a
+// AddMemberHost records that a member runs on host: this node has dialled a member there, or a
 // member from there has proved its identity.
-func (r *handshakeQueue) addMemberHost(host string) {
+func (r *HandshakeQueue) AddMemberHost(host string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	// So many hosts mean that members have moved often, and most entries are stale.
@@ -59,16 +66,16 @@ func (r *handshakeQueue) addMemberHost(host string) {
 }
 
 // isMemberHost reports whether a member is known to run on host.
-func (r *handshakeQueue) isMemberHost(host string) bool {
+func (r *HandshakeQueue) isMemberHost(host string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.memberHosts[host]
 }
 
-// acquire waits for a slot until stop is closed, and reports whether it got one. release gives the
+// Acquire waits for a slot until stop is closed, and reports whether it got one. Release gives the
 // slot back. If the queue is too long or full is set, the newest connection of the host with the
 // most waiting connections is refused.
-func (r *handshakeQueue) acquire(host string, full bool, stop <-chan struct{}) bool {
+func (r *HandshakeQueue) Acquire(host string, full bool, stop <-chan struct{}) bool {
 	r.mu.Lock()
 	if r.memberHosts[host] && r.freeSlots > -extraMemberHandshakes {
 		r.takeSlot(host)
@@ -94,8 +101,8 @@ func (r *handshakeQueue) acquire(host string, full bool, stop <-chan struct{}) b
 	}
 }
 
-// release gives a handshake slot back.
-func (r *handshakeQueue) release(host string) {
+// Release gives a handshake slot back.
+func (r *HandshakeQueue) Release(host string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.freeSlots++
@@ -107,14 +114,14 @@ func (r *handshakeQueue) release(host string) {
 }
 
 // takeSlot counts one more slot as used by host. The caller holds r.mu.
-func (r *handshakeQueue) takeSlot(host string) {
+func (r *HandshakeQueue) takeSlot(host string) {
 	r.freeSlots--
 	r.slotsByHost[host]++
 }
 
 // grantSlots gives the free slots to the waiting hosts in turn. It skips only hosts that have a
 // slot already, so it skips few. The caller holds r.mu.
-func (r *handshakeQueue) grantSlots() {
+func (r *HandshakeQueue) grantSlots() {
 	for skipped := 0; r.freeSlots > 0 && skipped < len(r.waitingHosts); {
 		host := r.waitingHosts[0]
 		r.waitingHosts = r.waitingHosts[1:]
@@ -138,7 +145,7 @@ func (r *handshakeQueue) grantSlots() {
 
 // refuseNewest refuses the newest waiting connection of the host with the most waiting connections.
 // In a tie that is the host newcomer. The caller holds r.mu.
-func (r *handshakeQueue) refuseNewest(newcomer string) {
+func (r *HandshakeQueue) refuseNewest(newcomer string) {
 	busiest := newcomer
 	for host, queue := range r.waiters {
 		if len(queue) > len(r.waiters[busiest]) {
@@ -156,15 +163,37 @@ func (r *handshakeQueue) refuseNewest(newcomer string) {
 	}
 }
 
-// handshakeConn is an accepted connection during its handshake. It replays the first byte, which
+// HandshakeConn is an accepted connection during its handshake. It replays the first byte, which
 // was read already, and gives up its CPU slot while it reads or writes.
-type handshakeConn struct {
+type HandshakeConn struct {
 	net.Conn
 	readAhead []byte        // the bytes that were read ahead and are still to be replayed
-	cpuSlots  chan struct{} // handshakeQueue.cpuSlots during a throttled handshake, else nil
+	cpuSlots  chan struct{} // HandshakeQueue.cpuSlots during a throttled handshake, else nil
 }
 
-func (o *handshakeConn) Read(p []byte) (int, error) {
+// NewHandshakeConn wraps a connection from which the bytes readAhead were read already.
+func NewHandshakeConn(raw net.Conn, readAhead []byte) *HandshakeConn {
+	return &HandshakeConn{Conn: raw, readAhead: readAhead}
+}
+
+// Throttle waits for one of the queue's CPU slots, unless the connection comes from a member's host.
+// Only one goroutine may use the connection until Unthrottle.
+func (o *HandshakeConn) Throttle(q *HandshakeQueue) {
+	if !q.isMemberHost(HostOf(o.RemoteAddr())) {
+		o.cpuSlots = q.cpuSlots
+		o.acquireCPU()
+	}
+}
+
+// Unthrottle gives back the CPU slot, if the connection has one.
+func (o *HandshakeConn) Unthrottle() {
+	if o.cpuSlots != nil {
+		<-o.cpuSlots
+		o.cpuSlots = nil
+	}
+}
+
+func (o *HandshakeConn) Read(p []byte) (int, error) {
 	if len(o.readAhead) > 0 && len(p) > 0 {
 		n := copy(p, o.readAhead)
 		o.readAhead = o.readAhead[n:]
@@ -174,14 +203,14 @@ func (o *handshakeConn) Read(p []byte) (int, error) {
 	return o.Conn.Read(p)
 }
 
-func (o *handshakeConn) Write(p []byte) (int, error) {
+func (o *HandshakeConn) Write(p []byte) (int, error) {
 	defer o.releaseCPU()()
 	return o.Conn.Write(p)
 }
 
 // releaseCPU lets another handshake compute while this one may wait for the network. The returned
 // function takes a CPU slot again.
-func (o *handshakeConn) releaseCPU() (reacquire func()) {
+func (o *HandshakeConn) releaseCPU() (reacquire func()) {
 	if o.cpuSlots == nil {
 		return func() {}
 	}
@@ -191,7 +220,7 @@ func (o *handshakeConn) releaseCPU() (reacquire func()) {
 
 // acquireCPU waits until this handshake may compute, and then yields. Go runs a woken goroutine
 // next, so without the yield one handshake would follow the other while raft waits.
-func (o *handshakeConn) acquireCPU() {
+func (o *HandshakeConn) acquireCPU() {
 	o.cpuSlots <- struct{}{}
 	runtime.Gosched()
 }

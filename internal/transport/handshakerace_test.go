@@ -11,6 +11,8 @@ import (
 
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/test/memnet"
+	"github.com/chubbygo/chubby/internal/test/testca"
+	"github.com/chubbygo/chubby/internal/transport/connlimit"
 )
 
 // A client that dials two nodes in parallel keeps the connection to the node that responds first,
@@ -78,9 +80,9 @@ func TestClientKeepsOnlyFirstHandshakeThatStarts(t *testing.T) {
 func TestHandshakeCPUIsLimitedExceptForMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const crowd, computing, took = 20, 2, 10 * time.Millisecond
-		ca := newAuthority(t)
+		ca := testca.New(t)
 		var now, most atomic.Int64
-		conf := ca.issue(t, "n2")
+		conf := ca.Issue(t, "n2")
 		conf.VerifyPeerCertificate = func([][]byte, [][]*x509.Certificate) error {
 			most.Store(max(most.Load(), now.Add(1)))
 			time.Sleep(took)
@@ -90,16 +92,16 @@ func TestHandshakeCPUIsLimitedExceptForMembers(t *testing.T) {
 		n := memnet.New()
 		x := newTestTransport(t, n, "n2", func(c *Config) { c.Security = mustSecurity(t, conf, nil, "n2") })
 		// The limit exists so that raft still gets CPU time.
-		x.handshakes.cpuSlots = make(chan struct{}, computing)
-		x.handshakes.addMemberHost("member")
+		x.handshakes = connlimit.NewHandshakeQueue(maxHandshakes, computing)
+		x.handshakes.AddMemberHost("member")
 		dial := func(host string) error {
 			c, err := n.Host(host).Dial(t.Context(), x.Addr())
 			if err != nil {
 				return err
 			}
 			defer c.Close()
-			client := mustSecurity(t, ca.issue(t, host), nil, host)
-			if c, _, err = client.handshake(c, true); err != nil {
+			client := mustSecurity(t, ca.Issue(t, host), nil, host)
+			if c, _, err = client.Handshake(c, true); err != nil {
 				return err
 			}
 			_, _ = c.Write(make([]byte, 64)) // an invalid hello, so the node closes the connection

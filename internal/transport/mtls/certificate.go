@@ -1,7 +1,9 @@
-package transport
+package mtls
 
 import (
+	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"sync"
 	"time"
 )
@@ -52,7 +54,7 @@ func (o *ownCertificate) observe(conf *tls.Config) {
 	}
 	for i := range conf.Certificates {
 		o.staticValidity = earlierExpiry(o.staticValidity, validityOf(&conf.Certificates[i]))
-		o.staticNames = append(o.staticNames, certificateNames(leafOf(&conf.Certificates[i]))...)
+		o.staticNames = append(o.staticNames, CertificateNames(leafOf(&conf.Certificates[i]))...)
 	}
 }
 
@@ -61,7 +63,7 @@ func (o *ownCertificate) observe(conf *tls.Config) {
 func (o *ownCertificate) fetchAndRecord(side int, get func() (*tls.Certificate, error)) (*tls.Certificate, error) {
 	c, err := get()
 	if err == nil && c != nil {
-		good, names := validityOf(c), certificateNames(leafOf(c))
+		good, names := validityOf(c), CertificateNames(leafOf(c))
 		o.mu.Lock()
 		o.lastRequests[side] = certificateRequest{fetch: get, validity: good, names: names}
 		o.mu.Unlock()
@@ -105,27 +107,40 @@ func validityOf(c *tls.Certificate) validity {
 	return validity{leaf.NotBefore, leaf.NotAfter}
 }
 
-// Certificate returns the validity of the certificate by which this node proves its identity. It
-// returns zero times if the node has no certificate that expires, or has not been asked for one
-// yet.
-func (t *Transport) Certificate() (from, ends time.Time) {
-	if t.cfg.Security == nil {
+// Validity returns the validity of the certificate by which this node proves its identity. It
+// returns zero times if s is nil, or if the node has no certificate that expires or has not been
+// asked for one yet.
+func (s *Security) Validity() (from, ends time.Time) {
+	if s == nil {
 		return from, ends
 	}
-	first := t.cfg.Security.ownCert.firstToExpire()
+	first := s.ownCert.firstToExpire()
 	return first.notBefore, first.notAfter
 }
 
-// refreshCertificateLoop keeps the result of Certificate up to date while no new stream is opened.
-func (t *Transport) refreshCertificateLoop() {
+// NeedsRefresh reports whether the certificate may be renewed, so that RunRefresh has work to do.
+func (s *Security) NeedsRefresh() bool { return s != nil && s.ownCert.hasCallbacks }
+
+// RunRefresh keeps the result of Validity up to date while there is no handshake. It returns when
+// ctx is cancelled.
+func (s *Security) RunRefresh(ctx context.Context) {
 	tick := time.NewTicker(certificateRefreshInterval)
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
-			t.cfg.Security.ownCert.refresh()
-		case <-t.ctx.Done():
+			s.ownCert.refresh()
+		case <-ctx.Done():
 			return
 		}
 	}
+}
+
+// leafOf returns the leaf certificate of a chain, or nil if it cannot be parsed.
+func leafOf(c *tls.Certificate) *x509.Certificate {
+	if c.Leaf != nil || len(c.Certificate) == 0 {
+		return c.Leaf
+	}
+	leaf, _ := x509.ParseCertificate(c.Certificate[0])
+	return leaf
 }

@@ -1,4 +1,4 @@
-package transport
+package mtls
 
 import (
 	"crypto/tls"

@@ -1,23 +1,20 @@
-package transport
+// Package mtls secures the connections of a cell with mutual TLS 1.3, from the user's certificates
+// or from a shared secret.
+//
+// A handshake proves only that the other side has a certificate of the cell's CA. Host names are not
+// compared, because a node is known by its ID. The caller must check the ID that the other side
+// claims, with [IsNodeCertificate], [CertificateNames] and [Security.IsProvedByWildcard].
+package mtls
 
 import (
-	"crypto/ed25519"
-	"crypto/hkdf"
-	"crypto/rand"
-	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
-	"math/big"
 	"net"
-	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/chubbygo/chubby/internal/base/fault"
@@ -26,6 +23,8 @@ import (
 
 const (
 	minSecretBytes = 32
+	// maxHandshakeBytes bounds the bytes read of a handshake. Memory use is up to 3 times that.
+	maxHandshakeBytes = 16 << 10
 	// alpnProtocol is the only protocol that both sides offer, so that TLS refuses other programs
 	// at once.
 	alpnProtocol = "chubby/1"
@@ -42,10 +41,10 @@ type Security struct {
 	fromSecret     bool // the certificates are derived from the cell's secret
 }
 
-// NewSecurity sets up mutual TLS 1.3 from the user's config or from the cell's secret. If both are
+// New sets up mutual TLS 1.3 from the user's config or from the cell's secret. If both are
 // absent it returns nil, which means plain streams. It returns ErrBadOptions with the field and the
 // cure.
-func NewSecurity(tlsConf *tls.Config, secret []byte, id string, log *slog.Logger) (*Security, error) {
+func New(tlsConf *tls.Config, secret []byte, id string, log *slog.Logger) (*Security, error) {
 	switch {
 	case tlsConf != nil && len(secret) > 0:
 		return nil, fmt.Errorf("%w: TLS and Secret exclude each other; set one", fault.ErrBadOptions)
@@ -178,111 +177,12 @@ func verifyChains(
 	return presented[0].Verify(o)
 }
 
-// securityFromSecret makes the node its own leaf certificate, under an authority that all holders
-// of the secret can derive. Every process that has the secret is trusted as a member.
-func securityFromSecret(secret []byte, id string) (*Security, error) {
-	if len(secret) < minSecretBytes {
-		return nil, fmt.Errorf("%w: Secret has %d bytes; use at least %d random ones",
-			fault.ErrBadOptions, len(secret), minSecretBytes)
-	}
-	seed, err := hkdf.Key(sha256.New, secret, nil, "chubby cell authority 1", ed25519.SeedSize)
-	if err != nil {
-		return nil, fmt.Errorf("deriving the cell's authority: %w", err)
-	}
-	authority := ed25519.NewKeyFromSeed(seed)
-	// A secret does not expire and clocks may be wrong, so this release ignores the clock. Earlier
-	// releases check it, so the validity is very long.
-	template := &x509.Certificate{
-		SerialNumber:          big.NewInt(1),
-		Subject:               pkix.Name{CommonName: "chubby cell"},
-		NotBefore:             time.Date(1990, 1, 1, 0, 0, 0, 0, time.UTC),
-		NotAfter:              time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC),
-		IsCA:                  true,
-		BasicConstraintsValid: true,
-		KeyUsage:              x509.KeyUsageCertSign,
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, authority.Public(), authority)
-	if err != nil {
-		return nil, fmt.Errorf("making the cell's authority: %w", err)
-	}
-	root, err := x509.ParseCertificate(der)
-	if err != nil {
-		return nil, fmt.Errorf("making the cell's authority: %w", err)
-	}
-	leaf, err := newLeafCertificate(root, authority, id)
-	if err != nil {
-		return nil, fmt.Errorf("making the node's certificate: %w", err)
-	}
-	pool := x509.NewCertPool()
-	pool.AddCert(root)
-	// Verify at a fixed time, because a machine without a hardware clock starts in 1970.
-	valid := func() time.Time { return root.NotBefore.AddDate(1, 0, 0) }
-	s := newMutualTLS(&tls.Config{
-		Certificates: []tls.Certificate{leaf},
-		RootCAs:      pool,
-		ClientCAs:    pool,
-		Time:         valid,
-	}, nil)
-	s.fromSecret = true
-	return s, s.enableResumption(secret, id)
-}
-
-// enableResumption lets a dialled client resume its TLS session with a member, also after the
-// member was restarted. That saves the member all signatures, which counts when thousands of
-// clients reconnect at once.
-//
-// A ticket proves what the certificate proved: its holder has the secret. Each connection still has
-// a key exchange of its own. The key of the tickets depends on the node's ID, because a client that
-// resumes keeps the certificate that it was shown first: another node at the same address must show
-// its own (TestResumedSession). Cells with certificates have no such key, and resume nothing.
-func (s *Security) enableResumption(secret []byte, id string) error {
-	if id == "" {
-		s.client.SessionTicketsDisabled, s.client.ClientSessionCache = false, tls.NewLRUClientSessionCache(0)
-		return nil
-	}
-	key, err := hkdf.Key(sha256.New, secret, nil, "chubby session tickets 1 "+id, 32)
-	if err != nil {
-		return fmt.Errorf("deriving the key of session tickets: %w", err)
-	}
-	s.server.SessionTicketsDisabled = false
-	s.server.SetSessionTicketKeys([][32]byte{[32]byte(key)})
-	return nil
-}
-
-func newLeafCertificate(root *x509.Certificate, authority ed25519.PrivateKey, id string) (tls.Certificate, error) {
-	public, private, err := ed25519.GenerateKey(rand.Reader)
-	if err != nil {
-		return tls.Certificate{}, err
-	}
-	serial := make([]byte, 16)
-	if _, err := rand.Read(serial); err != nil {
-		return tls.Certificate{}, err
-	}
-	serial[0] = serial[0]&0x7f | 0x40 // positive and of full length
-	template := &x509.Certificate{
-		SerialNumber: new(big.Int).SetBytes(serial),
-		Subject:      pkix.Name{CommonName: "chubby node"},
-		NotBefore:    root.NotBefore,
-		NotAfter:     root.NotAfter,
-		KeyUsage:     x509.KeyUsageDigitalSignature,
-		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-	}
-	if id != "" {
-		template.URIs = []*url.URL{{Scheme: nodeURIScheme, Opaque: hex.EncodeToString([]byte(id))}}
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, root, public, authority)
-	if err != nil {
-		return tls.Certificate{}, err
-	}
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private}, nil
-}
-
 // ErrCertified means that the other side uses certificates, while this side uses a secret.
 var ErrCertified = errors.New("the cell there has certificates, and no secret")
 
-// handshake secures conn, which must have a deadline, and returns the certificate by which the
+// Handshake secures conn, which must have a deadline, and returns the certificate by which the
 // other side proved its identity. A nil Security returns conn unchanged and no certificate.
-func (s *Security) handshake(conn net.Conn, dialled bool) (net.Conn, *x509.Certificate, error) {
+func (s *Security) Handshake(conn net.Conn, dialled bool) (net.Conn, *x509.Certificate, error) {
 	if s == nil {
 		return conn, nil, nil
 	}
@@ -331,9 +231,9 @@ func (g *limitedHandshakeConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// certificateNames returns the names in c: DNS names, addresses, URIs, and the node id of a leaf
+// CertificateNames returns the names in c: DNS names, addresses, URIs, and the node id of a leaf
 // made from the secret.
-func certificateNames(c *x509.Certificate) []string {
+func CertificateNames(c *x509.Certificate) []string {
 	if c == nil {
 		return nil
 	}
@@ -353,42 +253,11 @@ func certificateNames(c *x509.Certificate) []string {
 	return names
 }
 
-// isNodeCertificate reports whether a node may use c. Nodes are TLS servers, to each other and to
+// IsNodeCertificate reports whether a node may use c. Nodes are TLS servers, to each other and to
 // clients. So a certificate for clients only never proves a node, whatever names it has.
-func isNodeCertificate(c *x509.Certificate) bool {
+func IsNodeCertificate(c *x509.Certificate) bool {
 	if c == nil || len(c.ExtKeyUsage) == 0 && len(c.UnknownExtKeyUsage) == 0 {
 		return true
 	}
 	return slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageServerAuth) || slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageAny)
-}
-
-// CheckExposure returns ErrInsecureListen if an address reaches beyond this machine although
-// nothing protects the streams. addrs maps the name of an option to its address; empty addresses
-// are skipped. Names other than localhost are not resolved, because their addresses may change.
-func CheckExposure(addrs map[string]string, secured, insecure bool) error {
-	if secured || insecure {
-		return nil
-	}
-	var faults []error
-	for _, field := range slices.Sorted(maps.Keys(addrs)) {
-		if addr := addrs[field]; addr != "" && !isLoopback(addr) {
-			faults = append(faults, fmt.Errorf(
-				"%s %q: %w: set TLS or Secret, use a loopback address, or set Insecure if the network is trusted",
-				field, addr, fault.ErrInsecureListen))
-		}
-	}
-	return errors.Join(faults...)
-}
-
-func isLoopback(addr string) bool {
-	host, _, err := net.SplitHostPort(addr)
-	if err != nil {
-		host = addr
-	}
-	host, _, _ = strings.Cut(host, "%") // zone of an IPv6 address
-	if strings.EqualFold(strings.TrimSuffix(host, "."), "localhost") {
-		return true
-	}
-	ip := net.ParseIP(host)
-	return ip != nil && ip.IsLoopback()
 }

@@ -17,10 +17,10 @@ type HandshakeRace struct {
 	answeredAt time.Time
 }
 
-// ErrLostRace means that a connection was closed because another one in its Turns got a response.
+// ErrLostRace means that a connection was closed because another one in its race got a response.
 var ErrLostRace = errors.New("a member has responded on another connection first")
 
-// racingConn is a connection in a race of Turns. Its first byte from the member closes the race's
+// racingConn is a connection in a HandshakeRace. Its first byte from the member closes the race's
 // unanswered connections.
 type racingConn struct {
 	net.Conn

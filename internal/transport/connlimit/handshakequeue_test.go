@@ -1,4 +1,4 @@
-package transport
+package connlimit
 
 import (
 	"fmt"
@@ -26,8 +26,8 @@ func TestHandshakesRunInArrivalOrder(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newHandshakeQueue(4)
-				r.addMemberHost("m")
+				r := NewHandshakeQueue(4, 1)
+				r.AddMemberHost("m")
 				stop := make(chan struct{})
 				defer close(stop)
 				got := make(chan string, 10)
@@ -36,14 +36,14 @@ func TestHandshakesRunInArrivalOrder(t *testing.T) {
 					count[host]++
 					who := fmt.Sprint(host, count[host])
 					go func() {
-						if r.acquire(host, false, stop) {
+						if r.Acquire(host, false, stop) {
 							got <- who
 						}
 					}()
 					synctest.Wait()
 				}
 				for _, host := range strings.Fields(c.leave) {
-					r.release(host)
+					r.Release(host)
 					synctest.Wait()
 				}
 				close(got)
@@ -63,16 +63,16 @@ func TestHandshakesRunInArrivalOrder(t *testing.T) {
 // that has the most waiting.
 func TestFullHandshakeQueueDropsConnectionOfBusiestHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newHandshakeQueue(1)
+		r := NewHandshakeQueue(1, 1)
 		stop := make(chan struct{})
 		defer close(stop)
-		if !r.acquire("a", false, stop) {
+		if !r.Acquire("a", false, stop) {
 			t.Fatal("no slot")
 		}
 		sent := make(chan string, 4)
 		for _, host := range []string{"a", "a", "b"} {
 			go func() {
-				if !r.acquire(host, host == "b", stop) {
+				if !r.Acquire(host, host == "b", stop) {
 					sent <- host
 				}
 			}()

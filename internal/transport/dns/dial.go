@@ -1,0 +1,99 @@
+package dns
+
+import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"strings"
+	"time"
+)
+
+// DialFunc connects to an address.
+type DialFunc = func(ctx context.Context, addr string) (net.Conn, error)
+
+// Dial looks up the name in addr, and connects with dial.
+func (n *Resolver) Dial(ctx context.Context, addr string, dial DialFunc) (net.Conn, error) {
+	host, port, ok := n.splitHostName(addr)
+	if !ok {
+		return dial(ctx, addr)
+	}
+	ips, err := n.lookupIPs(ctx, host)
+	if err != nil {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
+	}
+	addrs := withPort(n.rotateAddrs(ips), port)
+	conn, err := DialStaggered(ctx, addrs[:min(len(addrs), MaxDialAddrs)], dial)
+	if err != nil {
+		n.forget(host)
+	}
+	return conn, err
+}
+
+// rotateAddrs makes each dial start with another address of a name. The member that answered last
+// may be up but useless: a client whose member has lost the cell dials the name again to find
+// another member. Addresses of the family that the name service puts last stay last.
+func (n *Resolver) rotateAddrs(ips []string) []string {
+	same := 1
+	for same < len(ips) && strings.Contains(ips[same], ":") == strings.Contains(ips[0], ":") {
+		same++
+	}
+	first := int(n.dialCount.Add(1)-1) % same
+	return slices.Concat(ips[first:same], ips[:first], ips[same:])
+}
+
+// DialStaggered dials each address dialStagger after the one before, or as soon as that one has
+// failed, and returns the first connection (RFC 8305). addrs must not be empty.
+func DialStaggered(ctx context.Context, addrs []string, dial DialFunc) (net.Conn, error) {
+	type result struct {
+		conn net.Conn
+		err  error
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	results := make(chan result)
+	running := 0
+	defer func() { // cancel first, so that the remaining dials end at once
+		cancel()
+		for ; running > 0; running-- {
+			if late := <-results; late.conn != nil {
+				_ = late.conn.Close()
+			}
+		}
+	}()
+	next := time.NewTimer(dialStagger)
+	defer next.Stop()
+	start := func() {
+		addr := addrs[0]
+		addrs = addrs[1:]
+		running++
+		go func() {
+			conn, err := dial(ctx, addr)
+			results <- result{conn, err}
+		}()
+		next.Reset(dialStagger)
+		if len(addrs) == 0 {
+			next.Stop()
+		}
+	}
+	start()
+	var errs []error
+	for {
+		select {
+		case <-next.C:
+			start()
+		case r := <-results:
+			running--
+			if r.err == nil {
+				return r.conn, nil
+			}
+			errs = append(errs, r.err)
+			switch {
+			case len(addrs) > 0:
+				start()
+			case running == 0:
+				return nil, errors.Join(errs...)
+			}
+		}
+	}
+}

@@ -1,0 +1,205 @@
+// Package dns looks up the DNS names of members, and dials their addresses.
+//
+// Dialling a member by name can be slow. The first name server may be down, which costs 5 s on most
+// systems, and the first address of a name may belong to a machine that is gone. So a lookup has
+// its own timeout, continues when its caller gives up, and serves the next attempt. The addresses
+// of a name are then dialled concurrently.
+package dns
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	lookupTimeout = 30 * time.Second
+	// lookupTTL is how long the result of a lookup is reused. It is short because machines come
+	// back under other addresses.
+	lookupTTL        = 5 * time.Second
+	dialStagger      = 250 * time.Millisecond
+	MaxDialAddrs     = 16  // most addresses of one name that a dial tries
+	maxResolvedAddrs = 128 // most addresses of one name that Resolve returns; founding asks each
+)
+
+// Owner runs the goroutines of a Resolver, and waits for them. *transport.Transport implements it.
+type Owner interface {
+	// Life returns a context that is cancelled when the owner is closed.
+	Life() context.Context
+	// TryGo runs f in a goroutine, or reports false if the owner is closed.
+	TryGo(f func()) bool
+}
+
+// LookupFunc returns the IP addresses of a host, as net.Resolver.LookupHost does.
+type LookupFunc func(ctx context.Context, host string) ([]string, error)
+
+// Resolver looks up host names and caches the results. At most one lookup of a name runs at a time.
+// It is safe for concurrent use.
+type Resolver struct {
+	owner      Owner
+	lookupHost LookupFunc
+	errClosed  error
+	dialCount  atomic.Uint32 // number of dials by name so far; see rotateAddrs
+
+	mu      sync.Mutex
+	lookups map[string]*lookup // running and recently finished lookups, by host
+}
+
+// NewResolver returns a Resolver whose new lookups fail with errClosed once owner is closed.
+// lookupHost is nil if the network looks up names itself: all addresses then stay unchanged.
+func NewResolver(owner Owner, lookupHost LookupFunc, errClosed error) *Resolver {
+	return &Resolver{owner: owner, lookupHost: lookupHost, errClosed: errClosed}
+}
+
+// lookup is one query to the name service. ips and err are set before done is closed.
+type lookup struct {
+	done       chan struct{}
+	finishedAt time.Time
+	ips        []string
+	err        error
+}
+
+// lookupIPs returns the IP addresses of a host.
+func (n *Resolver) lookupIPs(ctx context.Context, host string) ([]string, error) {
+	l := n.startLookup(host)
+	if l == nil {
+		return nil, n.errClosed
+	}
+	select {
+	case <-l.done:
+		if l.err == nil && len(l.ips) == 0 {
+			return nil, &net.DNSError{Err: "no address", Name: host, IsNotFound: true}
+		}
+		return l.ips, l.err
+	case <-ctx.Done():
+		return nil, fmt.Errorf("DNS has not responded yet for %s: %w", host, ctx.Err())
+	}
+}
+
+// IsSlow looks up the name in addr, and reports whether there is no answer within dialStagger.
+func (n *Resolver) IsSlow(ctx context.Context, addr string) bool {
+	host, _, ok := n.splitHostName(addr)
+	if !ok {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, dialStagger)
+	defer cancel()
+	_, err := n.lookupIPs(ctx, host)
+	return errors.Is(err, context.DeadlineExceeded)
+}
+
+// startLookup returns the running or recently finished lookup of a host, or starts one. It returns
+// nil if the owner is closed.
+func (n *Resolver) startLookup(host string) *lookup {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for name, l := range n.lookups {
+		select {
+		case <-l.done:
+			if time.Since(l.finishedAt) > lookupTTL {
+				delete(n.lookups, name)
+			}
+		default:
+		}
+	}
+	if l := n.lookups[host]; l != nil {
+		return l
+	}
+	l := &lookup{done: make(chan struct{})}
+	if !n.owner.TryGo(func() {
+		ctx, cancel := context.WithTimeout(n.owner.Life(), lookupTimeout)
+		defer cancel()
+		l.ips, l.err = n.lookupHost(ctx, host)
+		l.finishedAt = time.Now()
+		close(l.done)
+	}) {
+		return nil
+	}
+	if n.lookups == nil {
+		n.lookups = make(map[string]*lookup)
+	}
+	n.lookups[host] = l
+	return l
+}
+
+// forget drops the cached addresses of a host, so that the next attempt asks the name service
+// again.
+func (n *Resolver) forget(host string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if l := n.lookups[host]; l != nil {
+		select {
+		case <-l.done:
+			delete(n.lookups, host)
+		default:
+		}
+	}
+}
+
+// splitHostName splits an address whose host is a name that the Resolver looks up. ok is false for
+// all other addresses, which the network gets unchanged.
+func (n *Resolver) splitHostName(addr string) (host, port string, ok bool) {
+	host, port, err := net.SplitHostPort(addr)
+	if n.lookupHost == nil || err != nil || host == "" {
+		return "", "", false
+	}
+	_, err = netip.ParseAddr(host)
+	return host, port, err != nil
+}
+
+// Resolve asks the name service anew for the addresses that addr stands for. It returns addr itself
+// if addr has no name, or if the network looks up names. It returns all addresses or an error,
+// because the founder of a cell must have asked every node. listen is the address at which this
+// node listens, or nil.
+func (n *Resolver) Resolve(ctx context.Context, addr string, listen net.Addr) ([]string, error) {
+	host, port, ok := n.splitHostName(addr)
+	if !ok {
+		return []string{addr}, nil
+	}
+	n.forget(host)
+	ips, err := n.lookupIPs(ctx, host)
+	if err != nil {
+		return nil, err
+	}
+	ips = keepOneIPFamily(ips, listen)
+	if len(ips) > maxResolvedAddrs {
+		return nil, fmt.Errorf("%s resolves to %d addresses, but at most %d can be members; "+
+			"give the members their own DNS name, and let the other processes use Dial", host, len(ips), maxResolvedAddrs)
+	}
+	return withPort(ips, port), nil
+}
+
+// keepOneIPFamily returns one address for each machine if a name has as many IPv4 addresses as IPv6
+// addresses. Each machine then probably has both, and may listen at only one. It keeps the family
+// at which this node listens, or else the family of the first address. If the addresses belong to
+// different machines after all, half of them are left out. The rest are too few to found a cell,
+// because Expect is more than half of all.
+func keepOneIPFamily(ips []string, listen net.Addr) []string {
+	isIPv6 := func(ip string) bool { return strings.Contains(ip, ":") }
+	keepIPv6 := isIPv6(ips[0])
+	if listen != nil {
+		if at, err := netip.ParseAddrPort(listen.String()); err == nil && !at.Addr().IsUnspecified() {
+			keepIPv6 = at.Addr().Is6()
+		}
+	}
+	kept := slices.DeleteFunc(slices.Clone(ips), func(ip string) bool { return isIPv6(ip) != keepIPv6 })
+	if 2*len(kept) != len(ips) {
+		return ips
+	}
+	return kept
+}
+
+func withPort(ips []string, port string) []string {
+	list := make([]string, len(ips))
+	for i, ip := range ips {
+		list[i] = net.JoinHostPort(ip, port)
+	}
+	return list
+}

@@ -1,0 +1,46 @@
+package transport
+
+import (
+	"context"
+	"net"
+
+	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/transport/dns"
+)
+
+// lookupFuncOf returns the function that looks up names for a network. It returns nil if the
+// network looks up names itself, as a Network of the program does.
+func lookupFuncOf(n network) dns.LookupFunc {
+	switch n := n.(type) {
+	case TCP:
+		return net.DefaultResolver.LookupHost
+	case interface {
+		LookupHost(context.Context, string) (hook.Hosts, error)
+	}:
+		return func(ctx context.Context, host string) ([]string, error) { return n.LookupHost(ctx, host) }
+	}
+	return nil
+}
+
+// Resolve returns the addresses that addr stands for now; see [dns.Resolver.Resolve].
+func (t *Transport) Resolve(ctx context.Context, addr string) ([]string, error) {
+	var listen net.Addr
+	if t.listener != nil {
+		listen = t.listener.Addr()
+	}
+	return t.resolver.Resolve(ctx, addr, listen)
+}
+
+// dial connects to addr.
+func (t *Transport) dial(ctx context.Context, addr string) (net.Conn, error) {
+	return t.dialWith(ctx, addr, t.cfg.Network.Dial)
+}
+
+// dialWith looks up the name in addr, and connects with dial. Each address has its own timeout.
+func (t *Transport) dialWith(ctx context.Context, addr string, dial dns.DialFunc) (net.Conn, error) {
+	return t.resolver.Dial(ctx, addr, func(ctx context.Context, addr string) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, t.dialTimeout)
+		defer cancel()
+		return dial(ctx, addr)
+	})
+}
