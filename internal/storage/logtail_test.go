@@ -13,7 +13,7 @@ import (
 
 // leading opens a store whose raft leads, on a disk that writes only when release says so.
 func leading(t *testing.T) (p *place, s *Store, release chan struct{}) {
-	p = &place{Config: Config{Disk: new(hook.Disk), ID: "n1", Cell: "c", Leads: func() bool { return true }}}
+	p = &place{Config: Config{Disk: new(hook.Disk), ID: "n1", Cell: "c", Member: raftLeader{}}}
 	s = p.founded(t)
 	release = make(chan struct{})
 	s.file = slowLog{s.file, release}

@@ -46,7 +46,7 @@ func TestSnapshotReadWaitsForFileDescriptor(t *testing.T) {
 				id := snapshot(t, s, 10, 1, data)
 				stopping, began := make(chan struct{}), time.Now()
 				defer time.AfterFunc(c.stops, func() { close(stopping) }).Stop()
-				s.config.Stopping, s.snap.file = stopping, crowdedFile{s.snap.file, began.Add(c.lasts)}
+				s.config.Life, s.snap.file = testLife{make(chan error, 1), stopping}, crowdedFile{s.snap.file, began.Add(c.lasts)}
 				_, r, err := s.Snapshots().Open(id)
 				if err != nil {
 					t.Fatal(err)

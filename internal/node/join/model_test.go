@@ -87,7 +87,7 @@ func (s seat) answer(i int) PollResult {
 	return PollResult{FoundAnswer: a}
 }
 
-// judged caches the results of Planner.Judge, which is deterministic.
+// judged caches the results of Planner.NextStep, which is deterministic.
 var judged = make(map[[5]seat]Step)
 
 // judge returns the next step of node i, as decided by the real bootstrap rules.

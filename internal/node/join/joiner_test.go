@@ -23,7 +23,7 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// testNetwork is an in-memory network of Registrars. Each node's address is "<id>:1".
+// testNetwork is an in-memory network of Joiners. Each node's address is "<id>:1".
 type testNetwork struct {
 	mu      sync.Mutex
 	nodes   map[string]*node // by address
@@ -31,7 +31,7 @@ type testNetwork struct {
 	lookups int
 }
 
-// node is a Joiner together with fakes of its disk, network and cell.
+// node is a Joiner together with fakes of its owner, disk, network and cell.
 type node struct {
 	*Joiner
 	town *testNetwork
@@ -61,17 +61,7 @@ func (w *testNetwork) open(t *testing.T, c Config) *node {
 	c.Epoch = func() uint64 { return 7 }
 	c.Logger = slog.New(slog.DiscardHandler)
 	c.Life = life.New(c.Logger, func() {})
-	c.Start = func(cell [16]byte, _ uint64) error {
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		n.cellID = cell
-		return nil
-	}
-	c.Leave = func() {
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		n.left = true
-	}
+	c.Owner = n
 	n.Joiner = New(c)
 	n.disk, n.net, n.cell = n, n, n
 	n.resolver = &resolver{names: c.Join, retention: max(c.MajorityTimeout, addrValidFor), life: c.Life, resolve: n.Resolve}
@@ -98,6 +88,21 @@ func (w *testNetwork) leave(addr string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.nodes, addr)
+}
+
+func (n *node) Rename(raft.ServerID) {}
+
+func (n *node) StartRaft(cell [16]byte, _ uint64) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.cellID = cell
+	return nil
+}
+
+func (n *node) StopAfterRemoval() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.left = true
 }
 
 func (n *node) Addr() string           { return n.addr }

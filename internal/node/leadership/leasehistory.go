@@ -10,9 +10,9 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// ledgerMemory is how long a node keeps the tally of its last term, and the news of an eviction.
+// leaseHistoryRetention is how long a node keeps the tally of its last term, and the news of an eviction.
 // After a longer time without a leader, leases are full.
-const ledgerMemory = 15 * time.Second
+const leaseHistoryRetention = 15 * time.Second
 
 // LeaseHistory is what a node remembers from one term to the next, so that an election renews no lease.
 // It is only in memory. The zero value is empty. It is safe for concurrent use.
@@ -91,7 +91,7 @@ func (l *LeaseHistory) noteEviction(session uint64) {
 	if l.evictedAt == nil {
 		l.evictedAt = make(map[uint64]time.Time)
 	}
-	maps.DeleteFunc(l.evictedAt, func(_ uint64, at time.Time) bool { return time.Since(at) > ledgerMemory })
+	maps.DeleteFunc(l.evictedAt, func(_ uint64, at time.Time) bool { return time.Since(at) > leaseHistoryRetention })
 	l.evictedAt[session] = time.Now()
 }
 
@@ -100,7 +100,7 @@ func (l *LeaseHistory) recentEvictions() (sessions []uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for id, at := range l.evictedAt {
-		if time.Since(at) <= ledgerMemory {
+		if time.Since(at) <= leaseHistoryRetention {
 			sessions = append(sessions, id)
 		}
 	}

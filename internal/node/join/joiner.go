@@ -38,19 +38,23 @@ type Config struct {
 	SessionLease      time.Duration
 	Epoch             func() uint64 // returns the epoch of a cell that is founded now
 
+	Owner    Owner
 	Survivor Survivor // required if Diskless
 	Life     *life.Group
 	Logger   *slog.Logger
+}
 
-	// Renamed is called when the node takes another incarnation, which it does only before Start.
-	// It may be nil.
-	Renamed func(server raft.ServerID)
-	// Start runs raft on a store that belongs to a cell. It is called once at most, before Decided
-	// is closed.
-	Start func(cell [16]byte, epoch uint64) error
-	// Leave ends the sessions of a node that was removed, and then the node. The removal is already
-	// recorded on disk.
-	Leave func()
+// Owner is the node that a Joiner brings into a cell. The incarnation of package chubby implements
+// it.
+type Owner interface {
+	// Rename is called when the node takes another incarnation, which it does only before StartRaft.
+	Rename(server raft.ServerID)
+	// StartRaft runs raft on a store that belongs to a cell. It is called once at most, before
+	// Decided is closed.
+	StartRaft(cell [16]byte, epoch uint64) error
+	// StopAfterRemoval closes the sessions of a node that was removed, and then stops the node. The
+	// removal is already recorded on disk.
+	StopAfterRemoval()
 }
 
 // Joiner brings a node into its cell and maintains its membership. All methods are safe for
@@ -88,8 +92,8 @@ type Joiner struct {
 
 	mu struct {
 		sync.Mutex
-		// obstacle is why the node is in no cell yet, or cannot leave a cell without a majority.
-		obstacle error
+		// notJoinedReason is why the node is in no cell yet, or cannot leave a cell without a majority.
+		notJoinedReason error
 		// namedMembers are the members and addresses that the cell leader named. They are used
 		// while this node's own log may be too old.
 		namedMembers []raft.Server
@@ -172,7 +176,7 @@ func New(c Config) *Joiner {
 }
 
 // Connect gives the Joiner the node's store, transport and member. From then on the transport
-// may call Authorize, Vouch and Addresses.
+// may call Authorize, CandidateAlias and Addresses.
 func (r *Joiner) Connect(s *storage.Store, t *transport.Transport, m *member.Node) {
 	r.disk, r.net, r.cell = s, t, memberAdapter{m}
 	r.resolver = &resolver{
@@ -203,7 +207,7 @@ func (r *Joiner) Enter() error {
 		r.restarted = !id.Wish
 		r.setNamedMembers(r.disk.Takers())
 		enter = func() error { return r.startRaft(id.CellID, id.Epoch) }
-	case r.config.JoinOnly || len(r.config.Join) > 0 || len(r.newSeeker().Addrs()) > 0:
+	case r.config.JoinOnly || len(r.config.Join) > 0 || len(r.newPlanner().Addrs()) > 0:
 		r.config.Life.Go(r.findCell)
 		return nil
 	default:
@@ -218,7 +222,7 @@ func (r *Joiner) startRaft(cell [16]byte, epoch uint64) error {
 	if r.config.Diskless {
 		r.trial.skipIfFirstStart(epoch, r.config.Epoch())
 	}
-	if err := r.config.Start(cell, epoch); err != nil {
+	if err := r.config.Owner.StartRaft(cell, epoch); err != nil {
 		return err
 	}
 	r.wasVoter.Store(r.isVoter())
@@ -233,7 +237,7 @@ func (r *Joiner) startRaft(cell [16]byte, epoch uint64) error {
 }
 
 // IsNewMember reports whether this process joins a cell that ran without it. That is false for a node
-// that has bootstrapped the cell, or has restarted with its disk. Config.Start may call it.
+// that has bootstrapped the cell, or has restarted with its disk. Owner.StartRaft may call it.
 func (r *Joiner) IsNewMember() bool { return r.disk.Identity().Joined && !r.restarted }
 
 // Decided is closed when raft runs, or never will.
@@ -244,13 +248,13 @@ func (r *Joiner) Decided() <-chan struct{} { return r.decided }
 func (r *Joiner) NotJoinedReason() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.mu.obstacle
+	return r.mu.notJoinedReason
 }
 
-func (r *Joiner) setObstacle(err error) (old error) {
+func (r *Joiner) setNotJoinedReason(err error) (old error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	old, r.mu.obstacle = r.mu.obstacle, err
+	old, r.mu.notJoinedReason = r.mu.notJoinedReason, err
 	return old
 }
 
