@@ -34,9 +34,9 @@ type Config struct {
 	KeepKeys          bool
 	HasDisk           bool
 	StartInterval     time.Duration
-	MajorityTimeout   time.Duration // how long a diskless node waits for a majority that cannot come back
+	MajorityTimeout   time.Duration // how long a diskless node waits for a quorum that cannot come back
 	SessionLease      time.Duration
-	Epoch             func() uint64 // returns the epoch of a cell that is founded now
+	Epoch             func() uint64 // returns the epoch of a cell that is bootstrapped now
 
 	Owner    Owner
 	Survivor Survivor // required if Diskless
@@ -88,19 +88,20 @@ type Joiner struct {
 
 	decided           chan struct{} // closed when raft runs, or never will
 	unknownPeerCalled chan struct{} // cap 1: a node outside the configuration opened a stream
-	founderChanged    chan struct{} // cap 1: another possible founder has changed its state
+	founderChanged    chan struct{} // cap 1: another possible initial member has changed its state
 
 	mu struct {
 		sync.Mutex
-		// notJoinedReason is why the node is in no cell yet, or cannot leave a cell without a majority.
+		// notJoinedReason is why the node is in no cell yet, or cannot leave a cell without a
+		// quorum.
 		notJoinedReason error
-		// namedMembers are the members and addresses that the cell leader named. They are used
+		// namedMembers are the members and addresses that the Raft leader named. They are used
 		// while this node's own log may be too old.
 		namedMembers []raft.Server
 
 		removedBy      raft.ServerID     // the leader that said that this node was removed
 		asksToJoin     bool              // the node is in no cell, and asks a cell to add it
-		founderStates  map[string]string // the state that each possible founder sent last, by ID
+		founderStates  map[string]string // the state that each possible initial member sent last, by ID
 		discoveredAddr string            // this node's address as found by polling; "" if not found
 		recalledBy     string            // the address of the last member that called this node; see recall.go
 		recalledAt     time.Time
@@ -194,8 +195,8 @@ func (r *Joiner) serverID() raft.ServerID {
 }
 
 // Enter brings the node into its cell. It does so at once if the disk names the cell, or if the
-// node founds a cell alone. Otherwise it keeps trying in the background, until it succeeds or the
-// node stops.
+// node bootstraps a cell alone. Otherwise it keeps trying in the background, until it succeeds or
+// the node stops.
 func (r *Joiner) Enter() error {
 	id := r.disk.Identity()
 	f, founded := r.disk.Founding()
@@ -244,7 +245,7 @@ func (r *Joiner) IsNewMember() bool { return r.disk.Identity().Joined && !r.rest
 func (r *Joiner) Decided() <-chan struct{} { return r.decided }
 
 // NotJoinedReason returns why the node is in no cell yet, or why it cannot leave a cell that has no
-// majority. It returns nil if no reason is known.
+// quorum. It returns nil if no reason is known.
 func (r *Joiner) NotJoinedReason() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -272,7 +273,7 @@ func (r *Joiner) setLastLeader(id raft.ServerID) {
 	r.mu.removedBy = id
 }
 
-// setNamedMembers replaces the list of members that the cell leader named.
+// setNamedMembers replaces the list of members that the Raft leader named.
 func (r *Joiner) setNamedMembers(list []raft.Server) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -17,14 +17,15 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// A cached DNS answer lacks the newest replicas. If the older ones restart in place, they find only
-// each other. So the new replicas call them; doc.go has the argument.
+// A cached DNS response lacks the newest replicas. If the older ones restart in place, they find
+// only each other. So the new replicas call them; doc.go has the argument.
 
 const (
-	// maxNameAge is how long a new replica may be missing from the answers of the name service.
+	// maxNameAge is how long a new replica may be missing from the responses of the name service.
 	maxNameAge = 2 * time.Minute
-	// founderWaitHeartbeats is how long a new process waits for a call before it founds a cell, in
-	// heartbeat timeouts. A caller notices a loss within two, and its rounds are at most two apart.
+	// founderWaitHeartbeats is how long a new process waits for a call before it bootstraps a cell,
+	// in heartbeat timeouts. A caller notices a loss within two, and its rounds are at most two
+	// apart.
 	founderWaitHeartbeats = 5
 )
 
@@ -36,7 +37,7 @@ func (c *Config) recallPrefix() string {
 }
 
 // recallLostVoters calls the addresses of voters that the cell has lost, for as long as the name
-// may lack this node. The cell leader knows which voters are lost. A node without a leader calls
+// may lack this node. The Raft leader knows which voters are lost. A node without a leader calls
 // all.
 func (r *Joiner) recallLostVoters() {
 	life, heartbeat := r.config.Life, r.config.HeartbeatTimeout
@@ -80,7 +81,7 @@ func (r *Joiner) noteRecall(from transport.PeerInfo, question []byte) {
 	}
 }
 
-// founderWait returns how long after its start a node takes no step to found a cell. Addresses
+// founderWait returns how long after its start a node takes no step to bootstrap a cell. Addresses
 // that stand in Join itself come from no cache.
 func (r *Joiner) founderWait(s Planner) time.Duration {
 	resolved := slices.ContainsFunc(s.Join, func(addr string) bool { return !slices.Contains(r.config.Join, addr) })

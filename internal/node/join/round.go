@@ -20,21 +20,22 @@ import (
 // This file evaluates one round of polling for the rules in rules.go: which cells were reported,
 // which of them are credible, and which nodes could bootstrap a cell. Its functions are pure too.
 
-// PollResult is the result of polling one address: the node's answer, or the error.
+// PollResult is the result of polling one address: the node's response, or the error.
 type PollResult struct {
 	leadership.FoundAnswer
 	Err error
 
-	addr string // the polled address; set only for founders that were found through Join
+	addr string // the polled address; set only for initial members that were found through Join
 }
 
-// roundSummary sorts the results of one round of polling into cells, fresh nodes and errors.
+// roundSummary sorts the results of one round of polling into cells, nodes that are in no cell, and
+// errors.
 type roundSummary struct {
 	askedCount int                      // how many addresses of other nodes were polled
 	cells      map[string]*reportedCell // by cell ID
-	fresh      map[string]PollResult    // possible founders that are in no cell, by node ID
-	peerErrors []error                  // why other Peers gave no usable answer
-	joinErrors []error                  // why addresses of Join gave no usable answer
+	fresh      map[string]PollResult    // possible initial members that are in no cell, by node ID
+	peerErrors []error                  // why other Peers gave no usable response
+	joinErrors []error                  // why addresses of Join gave no usable response
 	ownAddr    string                   // the address of Join that leads to this node
 }
 
@@ -43,7 +44,7 @@ type reportedCell struct {
 	id    string
 	addrs []string // the addresses of the nodes that reported the cell
 	disks []raft.ServerID
-	list  *storage.Founding // the cell's founding list; nil if no node sent it
+	list  *storage.Founding // the cell's bootstrap list; nil if no node sent it
 	// foundedAlone is true if one of Peers, at its own address, started the cell alone. That node
 	// was recovered or restored, or ran before the others.
 	foundedAlone bool
@@ -94,7 +95,7 @@ func (s Planner) summarizeRound(round map[string]PollResult) *roundSummary {
 		case id != "":
 			t.fresh[id] = h
 		case !s.bootstrapsByExpect() || h.Cell != s.Cell || h.Expect == 0 || h.JoinOnly:
-			// The other node founds no cell together with this one.
+			// The other node bootstraps no cell together with this one.
 		case t.fresh[h.ID].ID == "" && h.ID != s.ID:
 			h.addr = addr
 			t.fresh[h.ID] = h
@@ -106,9 +107,9 @@ func (s Planner) summarizeRound(round map[string]PollResult) *roundSummary {
 	return t
 }
 
-// isCredible reports whether this node should believe in a reported cell that was not founded with
-// its own list. A single address may have passed to a node of another cell with the same name. A
-// cell that is not credible counts as silence, so no cell is founded beside it.
+// isCredible reports whether this node should believe in a reported cell that was not bootstrapped
+// with its own list. A single address may have passed to a node of another cell with the same name.
+// A cell that is not credible counts as no response, so no cell is bootstrapped beside it.
 func (s Planner) isCredible(c *reportedCell, t *roundSummary) bool {
 	if len(s.Peers) == 0 {
 		return true // With Join alone, any report counts, as long as all name the same cell.
@@ -119,8 +120,8 @@ func (s Planner) isCredible(c *reportedCell, t *roundSummary) bool {
 		c.foundedAlone && len(t.cells) == 1 && len(t.peerErrors) == 0
 }
 
-// checkFreshAnswer checks the answer of a node that is in no cell. The node must have the expected
-// ID, unless id is "", and options for the same cell as this node.
+// checkFreshAnswer checks the response of a node that is in no cell. The node must have the
+// expected ID, unless id is "", and options for the same cell as this node.
 func (s Planner) checkFreshAnswer(id string, a leadership.FoundAnswer) error {
 	peers := slices.Sorted(maps.Keys(s.Peers))
 	switch {
@@ -146,7 +147,7 @@ func (s Planner) checkFreshAnswer(id string, a leadership.FoundAnswer) error {
 }
 
 // twoCellsError returns an error that lists all reported cells. Joining is permanent, so a node
-// joins no cell while two answer.
+// joins no cell while two respond.
 func (t *roundSummary) twoCellsError() error {
 	var list []string
 	for _, id := range slices.Sorted(maps.Keys(t.cells)) {
@@ -171,10 +172,10 @@ func (t *roundSummary) tooFewReportsError() error {
 	return nil
 }
 
-// cellIDOf returns the hexadecimal id of the cell that the answering node is in, or "" if it names
+// cellIDOf returns the hexadecimal id of the cell that the responding node is in, or "" if it names
 // none.
 func cellIDOf(a leadership.FoundAnswer) string {
-	if a.CellID == "" && a.Founded != nil { // An older release sends only the founding list.
+	if a.CellID == "" && a.Founded != nil { // An older release sends only the bootstrap list.
 		id := CellID(a.Cell, *a.Founded)
 		return hex.EncodeToString(id[:])
 	}

@@ -6,7 +6,7 @@ import (
 )
 
 // A process without a disk is on trial for a while after its start. If a new version of a program
-// crashes soon after each start, the trial keeps its replicas from getting a majority of the votes,
+// crashes soon after each start, the trial keeps its replicas from getting a quorum of the votes,
 // and from being ready. Package leadership decides when the trial matters. The process counts the
 // time itself, so that an election does not restart it.
 
@@ -55,9 +55,9 @@ func (t *trial) end() {
 	t.mu.ended = true
 }
 
-// skipIfFirstStart ends the trial of a process that began before its cell was founded: there are no
-// older replicas that the trial could protect. Epochs are milliseconds by the time of day. A cell
-// that seems to be from the future shows only that a clock is wrong.
+// skipIfFirstStart ends the trial of a process that began before its cell was bootstrapped: there
+// are no older replicas that the trial could protect. Epochs are milliseconds by the time of day. A
+// cell that seems to be from the future shows only that a clock is wrong.
 func (t *trial) skipIfFirstStart(cellEpoch, nowEpoch uint64) {
 	cellAge := int64(nowEpoch - cellEpoch)
 	slack := (t.length / 5).Milliseconds()

@@ -12,12 +12,13 @@ import (
 const founderProbeInterval = 250 * time.Millisecond
 
 // awaitFounders delays the next round of a node that cannot bootstrap the cell, because seven nodes
-// have smaller IDs. A round opens a connection to every replica, so the rounds of a large fleet cost
-// the square of its size. Instead the node asks one of the founders (the nodes that bootstrap), and
-// returns when that founder has a Raft leader or is gone, or after IntervalMax.
+// have smaller IDs. A round opens a connection to every replica, so the rounds of a large fleet
+// cost the square of its size. Instead the node asks one of the initial members (the nodes that
+// bootstrap), and returns when that initial member has a Raft leader or is gone, or after
+// IntervalMax.
 //
-// The node takes no step because of these answers. Every step still follows from a full round, and
-// the argument in doc.go allows any delay between two rounds.
+// The node takes no step because of these responses. Every step still follows from a full round,
+// and the argument in doc.go allows any delay between two rounds.
 func (r *Joiner) awaitFounders(addrs []string, lastRound map[string]PollResult) {
 	life := r.config.Life
 	for end := time.Now().Add(pace.Jitter(IntervalMax)); time.Now().Before(end); {

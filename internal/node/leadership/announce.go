@@ -14,7 +14,7 @@ import (
 
 // serveAnnounce tells a node whether it is a member, and records its address if that has changed.
 //
-// The answer "removed" is final, so it must be true. The configuration was committed under this
+// The response "removed" is final, so it must be true. The configuration was committed under this
 // leader after the question arrived. The confirm round proves that no later leader, which might
 // have added the node, existed by then.
 func (c *memberChanger) serveAnnounce(ctx context.Context, q *wire.MemberCall) (uint8, error) {
@@ -50,7 +50,7 @@ func (c *memberChanger) serveAnnounce(ctx context.Context, q *wire.MemberCall) (
 		}
 		to := raft.ServerAddress(q.Addr)
 		if other, ok := findByAddr(conf, to); ok {
-			// The announcing node has just answered at this address, so the other member has moved
+			// The announcing node has just responded at this address, so the other member has moved
 			// too. Two members that swapped addresses would wait for each other forever. So the
 			// other member gets an unusable address until it announces its new one, and the
 			// announcing node asks again.

@@ -19,7 +19,7 @@ func (c *memberChanger) forgetDepartedMembers(conf raft.Configuration) {
 	c.term.caches.keepOnly(conf)
 }
 
-// keepOnly drops the requests to replace servers that are not in conf. Fresh disks stay until they
+// keepOnly drops the requests to replace servers that are not in conf. Empty disks stay until they
 // have joined; see listFreshDisks.
 func (c *pendingRequests) keepOnly(conf raft.Configuration) {
 	c.Lock()

@@ -10,12 +10,12 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// leaseHistoryRetention is how long a node keeps the tally of its last term, and the news of an eviction.
-// After a longer time without a leader, leases are full.
+// leaseHistoryRetention is how long a node keeps the tally of its last term, and the news of an
+// eviction. After a longer time without a leader, leases are full.
 const leaseHistoryRetention = 15 * time.Second
 
-// LeaseHistory is what a node remembers from one term to the next, so that an election renews no lease.
-// It is only in memory. The zero value is empty. It is safe for concurrent use.
+// LeaseHistory is what a node remembers from one term to the next, so that an election renews no
+// lease. It is only in memory. The zero value is empty. It is safe for concurrent use.
 type LeaseHistory struct {
 	mu        sync.Mutex
 	newest    uint64               // the last term that NoteTerm was told

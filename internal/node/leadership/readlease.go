@@ -12,14 +12,14 @@ import (
 	"github.com/chubbygo/chubby/internal/state/level"
 )
 
-// mayUseReadLeases reports whether this leader may ask voters for read leases and answer reads
-// under them. It may not while its disk hangs: another node should take over then, and the election
-// must not wait for promises to this leader.
+// mayUseReadLeases reports whether this leader may ask voters for read leases and serve reads under
+// them. It may not while its disk hangs: another node should take over then, and the election must
+// not wait for promises to this leader.
 func (t *Term) mayUseReadLeases() bool {
 	return !t.readLeasesSuspended.Load() && !t.node.Disk.Stalled() && t.node.Root().Level() >= level.LocalReads
 }
 
-// LocalIndex is ReadIndex for a node that may answer from memory. While this leader has a read
+// LocalIndex is ReadIndex for a node that may respond from memory. While this leader has a read
 // lease, no other leader can have acknowledged a write, so no confirm round is needed. The index is
 // read before the clock. See internal/protocol/readlease.
 func (t *Term) LocalIndex(ctx context.Context) (uint64, error) {
@@ -83,7 +83,7 @@ func (t *Term) suspendReadLeases(ctx context.Context, successor raft.ServerID) (
 		}
 	}
 	ready := false
-	for missing := len(voters) / 2; missing > 0 || !ready; missing-- { // With this node, these voters are a majority.
+	for missing := len(voters) / 2; missing > 0 || !ready; missing-- { // With this node, these voters are a quorum.
 		select {
 		case id := <-released:
 			ready = ready || id == successor
@@ -129,7 +129,7 @@ func knowsLeader(r *raft.Raft) bool {
 }
 
 // awaitOldLeases delays a change of members until all read leases from before the previous change
-// have ended. The majorities of two configurations share a voter only if the configurations are at
+// have ended. The quorums of two configurations share a voter only if the configurations are at
 // most one change apart.
 func (c *memberChanger) awaitOldLeases(ctx context.Context) error {
 	n := c.term.node

@@ -37,7 +37,7 @@ func (t *Term) IsReady(ctx context.Context, server raft.ServerID, committed raft
 		probes.Go(func() {
 			if _, _, err := t.confirmer.askVoter(probing, id, nil); err != nil {
 				// A distant voter may miss every probe. It is never demoted while it responds to
-				// heartbeats, so it must count as alive, or server would wait for ever.
+				// heartbeats, so it must count as alive, or server would wait forever.
 				_, silent, heard := n.Peers.Matched(id)
 				if probing.Err() == nil || ctx.Err() != nil || !heard || silent > timeout/2 {
 					id = ""

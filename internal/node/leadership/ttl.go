@@ -14,7 +14,7 @@ const (
 	maxTimeReportInterval = time.Minute            // also the most cell time that a change of leader can lose
 )
 
-// cellClock is the cell leader's side of files with a TTL. It tells the state how much time has
+// cellClock is the Raft leader's side of files with a TTL. It tells the state how much time has
 // passed, and which files have expired. internal/state has the argument. Only the goroutine of
 // runCellClock uses a cellClock.
 type cellClock struct {
@@ -46,8 +46,8 @@ func (c *cellClock) nextCommand(root *state.State, now time.Duration) *command.C
 	switch {
 	case len(passed.Paths) > 0, root.Uncounted() > 0 && quiet >= maxTTLStartDelay:
 	case quiet >= c.reportInterval:
-		// Report more often at the start of a term. Otherwise time would stand still in a cell
-		// whose leader changes every few seconds.
+		// Report more often at the start of a term. Otherwise the cell's time would not advance in
+		// a cell whose leader changes every few seconds.
 		c.reportInterval = min(2*c.reportInterval, maxTimeReportInterval)
 	default:
 		return nil

@@ -30,7 +30,7 @@ func (n *Resolver) Dial(ctx context.Context, addr string, dial DialFunc) (net.Co
 	return conn, err
 }
 
-// rotateAddrs makes each dial start with another address of a name. The member that answered last
+// rotateAddrs makes each dial start with another address of a name. The member that responded last
 // may be up but useless: a client whose member has lost the cell dials the name again to find
 // another member. Addresses of the family that the name service puts last stay last.
 func (n *Resolver) rotateAddrs(ips []string) []string {

@@ -26,7 +26,7 @@ const (
 	lookupTTL        = 5 * time.Second
 	dialStagger      = 250 * time.Millisecond
 	MaxDialAddrs     = 16  // most addresses of one name that a dial tries
-	maxResolvedAddrs = 128 // most addresses of one name that Resolve returns; founding asks each
+	maxResolvedAddrs = 128 // most addresses of one name that Resolve returns; a bootstrap asks each
 )
 
 // Owner runs the goroutines of a Resolver, and waits for them. *transport.Transport implements it.
@@ -83,7 +83,7 @@ func (n *Resolver) lookupIPs(ctx context.Context, host string) ([]string, error)
 	}
 }
 
-// IsSlow looks up the name in addr, and reports whether there is no answer within dialStagger.
+// IsSlow looks up the name in addr, and reports whether there is no response within dialStagger.
 func (n *Resolver) IsSlow(ctx context.Context, addr string) bool {
 	host, _, ok := n.splitHostName(addr)
 	if !ok {
@@ -154,10 +154,10 @@ func (n *Resolver) splitHostName(addr string) (host, port string, ok bool) {
 	return host, port, err != nil
 }
 
-// Resolve asks the name service anew for the addresses that addr stands for. It returns addr itself
-// if addr has no name, or if the network looks up names. It returns all addresses or an error,
-// because the founder of a cell must have asked every node. listen is the address at which this
-// node listens, or nil.
+// Resolve asks the name service again for the addresses that addr stands for. It returns addr
+// itself if addr has no name, or if the network looks up names. It returns all addresses or an
+// error, because a node that bootstraps a cell must have asked every node. listen is the address at
+// which this node listens, or nil.
 func (n *Resolver) Resolve(ctx context.Context, addr string, listen net.Addr) ([]string, error) {
 	host, port, ok := n.splitHostName(addr)
 	if !ok {
@@ -179,8 +179,8 @@ func (n *Resolver) Resolve(ctx context.Context, addr string, listen net.Addr) ([
 // keepOneIPFamily returns one address for each machine if a name has as many IPv4 addresses as IPv6
 // addresses. Each machine then probably has both, and may listen at only one. It keeps the family
 // at which this node listens, or else the family of the first address. If the addresses belong to
-// different machines after all, half of them are left out. The rest are too few to found a cell,
-// because Expect is more than half of all.
+// different machines after all, half of them are left out. The rest are too few to bootstrap a
+// cell, because Expect is more than half of all.
 func keepOneIPFamily(ips []string, listen net.Addr) []string {
 	isIPv6 := func(ip string) bool { return strings.Contains(ip, ":") }
 	keepIPv6 := isIPv6(ips[0])

@@ -9,9 +9,9 @@ import (
 	"syscall"
 )
 
-// enableResumption lets a dialled client resume its TLS session with a member, also after the
-// member was restarted. That saves the member all signatures, which counts when thousands of
-// clients reconnect at once.
+// enableResumption lets a remote client resume its TLS session with a member, also after the member
+// was restarted. That saves the member all signatures, which counts when thousands of clients
+// reconnect at once.
 //
 // A ticket proves what the certificate proved: its holder has the secret. Each connection still has
 // a key exchange of its own. The key of the tickets depends on the node's ID, because a client that

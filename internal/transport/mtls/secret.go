@@ -17,8 +17,8 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// securityFromSecret makes the node its own leaf certificate, under an authority that all holders
-// of the secret can derive. Every process that has the secret is trusted as a member.
+// securityFromSecret makes the node its own leaf certificate, under a CA that all holders of the
+// secret can derive. Every process that has the secret is trusted as a member.
 func securityFromSecret(secret []byte, id string) (*Security, error) {
 	if len(secret) < minSecretBytes {
 		return nil, fmt.Errorf("%w: Secret has %d bytes; use at least %d random ones",

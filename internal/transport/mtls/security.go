@@ -41,9 +41,8 @@ type Security struct {
 	fromSecret     bool // the certificates are derived from the cell's secret
 }
 
-// New sets up mutual TLS 1.3 from the user's config or from the cell's secret. If both are
-// absent it returns nil, which means plain streams. It returns ErrBadOptions with the field and the
-// cure.
+// New sets up mutual TLS 1.3 from the user's config or from the cell's secret. If both are absent
+// it returns nil, which means plain streams. It returns ErrBadOptions with the field and the fix.
 func New(tlsConf *tls.Config, secret []byte, id string, log *slog.Logger) (*Security, error) {
 	switch {
 	case tlsConf != nil && len(secret) > 0:
@@ -141,8 +140,8 @@ func newMutualTLS(conf *tls.Config, log *slog.Logger) *Security {
 	return &Security{server: server, client: client, ownCert: new(ownCertificate)}
 }
 
-// trustedPoolFunc returns a function that gives the authorities to trust at the moment. That is
-// pool, or the present content of the file from which pool was read.
+// trustedPoolFunc returns a function that gives the CAs to trust at the moment. That is pool, or
+// the present content of the file from which pool was read.
 func trustedPoolFunc(pool *x509.CertPool, log *slog.Logger) func() *x509.CertPool {
 	authority := credential.AuthorityOf(pool)
 	if authority == nil {

@@ -169,7 +169,8 @@ func TestResumedSession(t *testing.T) {
 	}
 }
 
-// A stranger's certificates are read up to a bound, and not kept waiting for.
+// A node reads an unauthenticated peer's certificates only up to a limit, and then refuses the
+// peer.
 func TestGiantHandshake(t *testing.T) {
 	ca := testca.New(t)
 	here, there := net.Pipe()

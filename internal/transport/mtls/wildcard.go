@@ -27,7 +27,7 @@ func (s *Security) IsProvedByWildcard(id string, names []string, ownID string) b
 		return false
 	}
 	if ownID == "" {
-		return true // a dialled client trusts every node of the authority, whatever its ID
+		return true // a remote client trusts every node of the CA, whatever its ID
 	}
 	return wildcard == wildcardOf(ownID) && s.ownCert.hasOnlyWildcard(wildcard, ownID)
 }
