@@ -13,8 +13,8 @@ import (
 
 func (s *stage) wantCandidates(want string) {
 	s.Helper()
-	list, others, err := s.cell.Leader().Candidates(s.Context(), path)
-	s.must(err)
+	list, others, err := s.Cell.Leader().Candidates(s.Context(), path)
+	s.Must(err)
 	var rows []string
 	for _, c := range list {
 		row := fmt.Sprint(c.Name, " ", c.Priority)
@@ -55,7 +55,7 @@ func TestCandidatesAreListedInSuccessionOrder(t *testing.T) {
 // lock until its function returns.
 func TestPreemptedLeaderKeepsLockUntilItReturns(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
-		c := s.cell.Node(0)
+		c := s.Cell.Node(0)
 		terms, began := 0, time.Now()
 		err := c.RunLeader(s.Context(), path, nil, func(ctx context.Context, l *chubby.Leadership) error {
 			terms++
@@ -72,7 +72,7 @@ func TestPreemptedLeaderKeepsLockUntilItReturns(t *testing.T) {
 				s.Errorf("the cause is %v", cause)
 			}
 			time.Sleep(3 * time.Second)
-			s.must(c.CheckSequencer(l.Context(), l.Sequencer()))
+			s.Must(c.CheckSequencer(l.Context(), l.Sequencer()))
 			return errors.New("a batch was cut off")
 		}, chubby.Priority(0))
 		// RunLeader must have logged the function's error and campaigned again.
@@ -87,9 +87,9 @@ func TestPreemptedLeaderKeepsLockUntilItReturns(t *testing.T) {
 func TestPriorityNeedsReadPermission(t *testing.T) {
 	// The replica also logs, once, that its own Priority has no effect.
 	run(t, "", 3, withDir, func(s *stage) {
-		c, ctx := s.cell.Node(0), s.Context()
-		s.must(errOf(c.SetACL(ctx, "/", chubby.ACLNames{Read: "readers", Write: "all", ChangeACL: "all"})))
-		s.must(errOf(c.Txn(ctx, chubby.Txn{Then: []chubby.Op{
+		c, ctx := s.Cell.Node(0), s.Context()
+		s.Must(errOf(c.SetACL(ctx, "/", chubby.ACLNames{Read: "readers", Write: "all", ChangeACL: "all"})))
+		s.Must(errOf(c.Txn(ctx, chubby.Txn{Then: []chubby.Op{
 			chubby.OpSet("/acl/all", []byte("*")), chubby.OpSet("/acl/readers", []byte("n0,n2")),
 		}})))
 		stop := s.on(0, healthy, ordered(0))
@@ -98,7 +98,7 @@ func TestPriorityNeedsReadPermission(t *testing.T) {
 		if lines := s.log.with("Priority has no effect"); len(lines) != 1 || !strings.Contains(lines[0], "read") {
 			s.Errorf("the log has %q, want one line that names the right", lines)
 		}
-		if err := s.cell.Node(1).Switchover(ctx, path, ""); !errors.Is(err, chubby.ErrPermission) || errors.Is(err, chubby.ErrUncertain) {
+		if err := s.Cell.Node(1).Switchover(ctx, path, ""); !errors.Is(err, chubby.ErrPermission) || errors.Is(err, chubby.ErrUncertain) {
 			s.Errorf("Switchover without the right: %v", err)
 		}
 		stop()
@@ -106,7 +106,7 @@ func TestPriorityNeedsReadPermission(t *testing.T) {
 		s.wantLeader("n1")
 
 		s.on(2, healthy, ordered(0))
-		s.must(errOf(c.Set(ctx, "/acl/readers", []byte("*"))))
+		s.Must(errOf(c.Set(ctx, "/acl/readers", []byte("*"))))
 		time.Sleep(6 * time.Second)
 		s.switchover("n2", time.Minute, nil)
 
@@ -114,7 +114,7 @@ func TestPriorityNeedsReadPermission(t *testing.T) {
 		// when it loses its read permission, but must still join the queue after n0 stops.
 		stop = s.on(0, healthy, ordered(1))
 		time.Sleep(6 * time.Second)
-		s.must(errOf(c.Set(ctx, "/acl/readers", []byte("n0,n2"))))
+		s.Must(errOf(c.Set(ctx, "/acl/readers", []byte("n0,n2"))))
 		stop()
 		time.Sleep(time.Minute)
 		if info, err := c.LockInfo(ctx, path); err != nil || info.Waiters != 1 {
@@ -127,14 +127,14 @@ func TestPriorityNeedsReadPermission(t *testing.T) {
 // reads sees the new leader immediately.
 func TestCachedReadsShowLeaderAfterSwitchover(t *testing.T) {
 	run(t, "", 3, func(o *chubby.Options) { o.CacheBytes = 1 << 20 }, func(s *stage) {
-		c := s.cell.DialWith(func(o *chubby.DialOptions) { o.CacheBytes = 1 << 20 })
+		c := s.Cell.DialWith(func(o *chubby.DialOptions) { o.CacheBytes = 1 << 20 })
 		s.three(healthy)
-		s.start(c, "dialled", healthy, ordered(1))
+		s.Campaign(c, "dialled", healthy, ordered(1))
 		s.begin()
 		for _, step := range [][2]string{{"", "dialled"}, {"n1", "n1"}, {"n0", "n0"}} {
-			s.must(errOf(c.Get(s.Context(), path)))
-			s.must(c.Switchover(s.Context(), path, step[0]))
-			for _, reader := range []*chubby.Client{c, s.cell.Node(2).Client} {
+			s.Must(errOf(c.Get(s.Context(), path)))
+			s.Must(c.Switchover(s.Context(), path, step[0]))
+			for _, reader := range []*chubby.Client{c, s.Cell.Node(2).Client} {
 				if e, err := reader.Get(s.Context(), path); err != nil || string(e.Data) != step[1] {
 					s.Errorf("Get returned %q, %v; want %q", e.Data, err, step[1])
 				}
@@ -151,9 +151,9 @@ func TestStandbyRunLeaderReturnsWhenSessionEnds(t *testing.T) {
 			s.startNamed(name, healthy, ordered(1))
 			time.Sleep(time.Second)
 		}
-		session, err := s.cell.Node(0).NewSession(s.Context(), chubby.SessionOptions{})
-		s.must(err)
-		time.AfterFunc(6*time.Second, func() { _ = s.cell.Node(0).EndSession(s.Context(), session.ID()) })
+		session, err := s.Cell.Node(0).NewSession(s.Context(), chubby.SessionOptions{})
+		s.Must(err)
+		time.AfterFunc(6*time.Second, func() { _ = s.Cell.Node(0).EndSession(s.Context(), session.ID()) })
 		err = session.RunLeader(s.Context(), path, nil, func(context.Context, *chubby.Leadership) error { return nil }, ordered(0)...)
 		if !errors.Is(err, chubby.ErrSessionExpired) {
 			s.Errorf("RunLeader returned %v", err)

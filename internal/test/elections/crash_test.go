@@ -36,7 +36,7 @@ func TestStandbyTakesOverIfLeaderRestartsDuringLockDelay(t *testing.T) {
 		s.on(0, healthy, ordered(0, delay))
 		s.begin()
 		time.Sleep(9500 * time.Millisecond)
-		if list, others, err := s.cell.Leader().Candidates(s.Context(), path); err != nil || len(list) != 2 || others != 0 {
+		if list, others, err := s.Cell.Leader().Candidates(s.Context(), path); err != nil || len(list) != 2 || others != 0 {
 			s.Errorf("during the lock-delay the candidates are %v and %d others, %v; want two with a priority", list, others, err)
 		}
 		time.Sleep(5 * time.Second)
@@ -58,8 +58,8 @@ func TestPreferredReplicaPreemptsAfterEachRestart(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 			for range times + 1 {
-				c := s.cell.DialWith(func(o *chubby.DialOptions) { o.ReleaseOnCrash = true })
-				stop := s.start(c, "preferred", healthy, ordered(1, chubby.Preempt(time.Second)))
+				c := s.Cell.DialWith(func(o *chubby.DialOptions) { o.ReleaseOnCrash = true })
+				stop := s.Campaign(c, "preferred", healthy, ordered(1, chubby.Preempt(time.Second)))
 				// Wait while the restarted replica counts as a new candidate, and then while the standby
 				// that led in its place does.
 				time.Sleep(12 * time.Second)
@@ -68,7 +68,7 @@ func TestPreferredReplicaPreemptsAfterEachRestart(t *testing.T) {
 					s.Errorf("the warnings are %q, want at most that of the stand-in", lines)
 				}
 				if how == "crash" {
-					s.cell.KillClient(c)
+					s.Cell.KillClient(c)
 				}
 				stop()
 				time.Sleep(time.Second)

@@ -45,10 +45,10 @@ func TestFailingTermsAreReported(t *testing.T) {
 	} {
 		run(t, name, c.nodes, withDir, func(s *stage) {
 			fn := returnsAfter(c.term, errDatabase, 3)
-			for _, n := range s.cell.Nodes() {
+			for _, n := range s.Cell.Nodes() {
 				s.startCalls(n, fn, c.option)
 			}
-			pages := chubbyhttp.Handler("", s.cell.Node(0))
+			pages := chubbyhttp.Handler("", s.Cell.Node(0))
 			time.Sleep(c.term * 5 / 2)
 			s.wantText(fetch(pages, "/", ""), "HEALTHY", "!keeps failing")
 			time.Sleep(c.term)
@@ -75,7 +75,7 @@ func TestWhichTermsCountAsFailed(t *testing.T) {
 		"cancelled":           {func(ctx context.Context, _ *chubby.Leadership) error { <-ctx.Done(); return errDatabase }, "0\n"},
 	} {
 		run(t, name, 1, withDir, func(s *stage) {
-			client := s.cell.Dial()
+			client := s.Cell.Dial()
 			ctx, cancel := context.WithTimeout(s.Context(), 5*time.Second)
 			defer cancel()
 			s.Log(client.RunLeader(ctx, path, nil, c.fn))
@@ -87,7 +87,7 @@ func TestWhichTermsCountAsFailed(t *testing.T) {
 // The reports of failing terms leave out a path that HideNames or an access control list hides.
 func TestFailingTermsOmitHiddenElectionPath(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
-		node := s.cell.Node(0)
+		node := s.Cell.Node(0)
 		s.startCalls(node, returnsAfter(10*time.Second, errDatabase, 3))
 		time.Sleep(31 * time.Second)
 		check := func(pages chubbyhttp.Pages) {

@@ -13,12 +13,12 @@ import (
 // is the Raft leader.
 func TestStatusPageHighlightsApplicationLeader(t *testing.T) {
 	run(t, "", 3, withDir, func(s *stage) {
-		raftLeader := s.cell.Index(s.cell.Leader())
+		raftLeader := s.Cell.Index(s.Cell.Leader())
 		for i := range 3 {
 			s.on((raftLeader+1+i)%3, healthy, ordered(0))
 		}
 		s.begin()
-		node, leader := s.cell.Node(raftLeader), s.leader()
+		node, leader := s.Cell.Node(raftLeader), s.Leader()
 		card := `<bdi>` + leader + `</bdi> <span>leads</span> <bdi class="path">` + path + `</bdi>`
 		page := fetch(chubbyhttp.Handler("", node), "/", "text/html")
 		s.wantText(page, card, "1 held, 2 waiting", "2 stand by", "Raft leader for", "!follows the leader")
@@ -38,8 +38,8 @@ func TestStatusPageHighlightsApplicationLeader(t *testing.T) {
 // restrictReading sets an access control list under which only the nodes and the remote clients of
 // the test may read anything.
 func (s *stage) restrictReading() {
-	node := s.cell.Node(0)
-	s.must(errOf(node.SetACL(s.Context(), "/", chubby.ACLNames{Read: "ops", Write: "ops", ChangeACL: "ops"})))
-	s.must(errOf(node.Set(s.Context(), "/acl/ops", []byte("n0\nn1\nn2\nclient\n"))))
+	node := s.Cell.Node(0)
+	s.Must(errOf(node.SetACL(s.Context(), "/", chubby.ACLNames{Read: "ops", Write: "ops", ChangeACL: "ops"})))
+	s.Must(errOf(node.Set(s.Context(), "/acl/ops", []byte("n0\nn1\nn2\nclient\n"))))
 	time.Sleep(2 * time.Second) // the page reuses its list of locks for a second
 }

@@ -12,7 +12,7 @@ import (
 func TestDeadCandidateHidesNoCandidateWithoutPriority(t *testing.T) {
 	run(t, "member and remote client", 1, withDir, func(s *stage) {
 		want := func(when string, listed int) {
-			for _, c := range []*chubby.Client{s.cell.Node(0).Client, s.cell.Dial()} {
+			for _, c := range []*chubby.Client{s.Cell.Node(0).Client, s.Cell.Dial()} {
 				if list, others, err := c.Candidates(s.Context(), path); len(list) != listed || others != 1 || err != nil {
 					s.Errorf("%s: got %+v, %d others, %v; want %d candidates and 1 other", when, list, others, err, listed)
 				}
@@ -21,13 +21,13 @@ func TestDeadCandidateHidesNoCandidateWithoutPriority(t *testing.T) {
 		s.on(0, healthy, ordered(0))
 		stopFirst := s.startNamed("first", healthy, ordered(2))
 		time.Sleep(time.Second)
-		second := s.cell.Dial()
-		s.start(second, "second", healthy, ordered(1))
+		second := s.Cell.Dial()
+		s.Campaign(second, "second", healthy, ordered(1))
 		s.startNamed("plain", healthy, nil)
 		s.begin()
 		want("while all run", 3)
 
-		s.cell.CrashClient(second)
+		s.Cell.CrashClient(second)
 		stopFirst()
 		time.Sleep(time.Second)
 		want("with the dead candidate first", 2)

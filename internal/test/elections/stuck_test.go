@@ -5,28 +5,25 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"regexp"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbyhttp"
+	"github.com/chubbygo/chubby/internal/test/service"
 )
 
 // startStuck runs a leader whose function ignores its context until release is called.
-func (s *stage) startStuck(c runner, opts options) (cancel, release func()) {
-	ctx, cancel := context.WithCancel(context.Background())
-	released := make(chan struct{})
-	release = sync.OnceFunc(func() { close(released) })
-	var wg sync.WaitGroup
-	wg.Go(func() {
+func (s *stage) startStuck(c service.Runner, opts options) (cancel, release func()) {
+	ctx, cancel := context.WithCancel(s.Context())
+	released, release := context.WithCancel(s.Context())
+	s.Go(func(context.Context) {
 		_ = c.RunLeader(ctx, path, nil, func(ctx context.Context, _ *chubby.Leadership) error {
-			<-released
+			<-released.Done()
 			<-ctx.Done()
 			return nil
 		}, opts...)
 	})
-	s.stoppers = append(s.stoppers, cancel, release, wg.Wait)
 	time.Sleep(time.Second)
 	return cancel, release
 }
@@ -43,7 +40,7 @@ func (s *stage) wantCode(h http.Handler, target string, want int) {
 // leadingCandidate returns the leader as Candidates lists it.
 func (s *stage) leadingCandidate() chubby.Candidate {
 	s.Helper()
-	list, _, err := s.cell.Node(0).Candidates(s.Context(), path)
+	list, _, err := s.Cell.Node(0).Candidates(s.Context(), path)
 	if err != nil || len(list) == 0 || !list[0].Leads {
 		s.Fatalf("the candidates are %+v (%v), want a leader", list, err)
 	}
@@ -54,8 +51,8 @@ func (s *stage) leadingCandidate() chubby.Candidate {
 // long after its context was cancelled.
 func TestStuckLeaderIsReportedUntilItReturns(t *testing.T) {
 	run(t, "", 2, withDir, func(s *stage) {
-		own, other := chubbyhttp.Handler("", s.cell.Node(0)), chubbyhttp.Handler("", s.cell.Node(1))
-		_, release := s.startStuck(s.cell.Node(0).Client, ordered(0))
+		own, other := chubbyhttp.Handler("", s.Cell.Node(0)), chubbyhttp.Handler("", s.Cell.Node(1))
+		_, release := s.startStuck(s.Cell.Node(0).Client, ordered(0))
 		s.on(1, healthy, ordered(1, chubby.Preempt(time.Second)))
 		time.Sleep(20 * time.Second)
 		if c := s.leadingCandidate(); !c.SteppingDown || c.Stuck {
@@ -91,11 +88,11 @@ func TestStuckLeaderIsReportedUntilItReturns(t *testing.T) {
 func TestStuckRemoteLeaderIsReported(t *testing.T) {
 	// The warning about a remote client appears only if that client passed a Priority.
 	run(t, "", 1, withDir, func(s *stage) {
-		client := s.cell.Dial()
+		client := s.Cell.Dial()
 		cancel, _ := s.startStuck(client, ordered(0))
 		cancel()
 		time.Sleep(40 * time.Second)
-		s.wantText(fetch(chubbyhttp.Handler("", s.cell.Node(0)), "/", ""), "DEGRADED", "stuck as the leader of "+path, "over 30s")
+		s.wantText(fetch(chubbyhttp.Handler("", s.Cell.Node(0)), "/", ""), "DEGRADED", "stuck as the leader of "+path, "over 30s")
 		s.wantText(fetch(chubbyhttp.Metrics(client), "/", ""), "chubby_election_stopping_seconds"+labels+"40")
 	})
 }
@@ -104,14 +101,14 @@ func TestStuckRemoteLeaderIsReported(t *testing.T) {
 // taken the leadership away by force.
 func TestEvictedLeaderThatKeepsRunningIsReported(t *testing.T) {
 	run(t, "", 2, withDir, func(s *stage) {
-		s.startStuck(s.cell.Node(0).Client, nil)
+		s.startStuck(s.Cell.Node(0).Client, nil)
 		s.on(1, healthy, nil)
-		leader, err := s.cell.Node(1).Leader(s.Context(), path)
-		s.must(err)
-		s.must(s.cell.Node(1).EndSession(s.Context(), leader.Session))
+		leader, err := s.Cell.Node(1).Leader(s.Context(), path)
+		s.Must(err)
+		s.Must(s.Cell.Node(1).EndSession(s.Context(), leader.Session))
 		time.Sleep(40 * time.Second)
 		s.wantLeader("n1")
-		page := fetch(chubbyhttp.Handler("", s.cell.Node(1)), "/", "text/html")
+		page := fetch(chubbyhttp.Handler("", s.Cell.Node(1)), "/", "text/html")
 		// The page must not suggest chubby evict, which would remove the new leader.
 		s.wantText(page, "DEGRADED", "n0 no longer leads "+path, "!evict")
 	})
@@ -122,7 +119,7 @@ func TestEvictedLeaderThatKeepsRunningIsReported(t *testing.T) {
 func TestStuckLeaderWarningOmitsHiddenElectionPath(t *testing.T) {
 	// The warning is about an application leader that keeps running after its context is cancelled.
 	run(t, "", 1, withDir, func(s *stage) {
-		node := s.cell.Node(0)
+		node := s.Cell.Node(0)
 		cancel, _ := s.startStuck(node.Client, ordered(0))
 		cancel()
 		time.Sleep(40 * time.Second)
@@ -149,7 +146,7 @@ func TestLivezRefusesInvalidStuckLimit(t *testing.T) {
 	// and must be a positive duration.
 	run(t, "", 1, withDir, func(s *stage) {
 		for _, limit := range []string{"", "60", "0s", "-1m"} {
-			s.wantCode(chubbyhttp.Handler("", s.cell.Node(0)), "/livez?stuck="+limit, http.StatusBadRequest)
+			s.wantCode(chubbyhttp.Handler("", s.Cell.Node(0)), "/livez?stuck="+limit, http.StatusBadRequest)
 		}
 	})
 }
@@ -159,8 +156,8 @@ func TestLivezRefusesInvalidStuckLimit(t *testing.T) {
 func TestElectionMetricsSharePathHash(t *testing.T) {
 	// The remote client shows the path next to the hash. The node hides the path.
 	run(t, "", 1, withDir, func(s *stage) {
-		node, client := s.cell.Node(0), s.cell.Dial()
-		s.start(client, "remote", healthy, nil)
+		node, client := s.Cell.Node(0), s.Cell.Dial()
+		s.Campaign(client, "remote", healthy, nil)
 		s.on(0, healthy, nil)
 		hash := regexp.MustCompile(`path_hash="\w+"`).FindString(labels)
 		s.wantText(fetch(chubbyhttp.Metrics(client), "/", ""), "chubby_election_leading"+labels)

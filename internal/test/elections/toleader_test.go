@@ -26,7 +26,7 @@ func TestToLeaderWarnsOfUnusableAddress(t *testing.T) {
 		},
 	} {
 		run(t, fmt.Sprint(nodes), nodes, withDir, func(s *stage) {
-			node := s.cell.Leader()
+			node := s.Cell.Leader()
 			for value, want := range warnings {
 				var log logLines
 				h := chubbyhttp.ToLeader(node.Client, path, http.NotFoundHandler())
@@ -34,7 +34,7 @@ func TestToLeaderWarnsOfUnusableAddress(t *testing.T) {
 				ctx, cancel := context.WithTimeout(s.Context(), 200*time.Millisecond)
 				_ = node.RunLeader(ctx, path, []byte(value), h.Lead) // RunLeader returns the error of ctx
 				cancel()
-				s.must(h.Close())
+				s.Must(h.Close())
 				if got := log.with("WARN"); len(got) != min(len(want), 1) || len(log.with(want)) != len(got) {
 					s.Errorf("%q: the log has %q, want %q", value, got, want)
 				}
@@ -70,11 +70,11 @@ func TestSwitchoverClosesEventStreamsAndDrainsOthers(t *testing.T) {
 			})
 			var replicas sync.WaitGroup
 			defer replicas.Wait()
-			for i, node := range s.cell.Nodes() {
+			for i, node := range s.Cell.Nodes() {
 				h := chubbyhttp.ToLeader(node.Client, path, next)
 				defer h.Close()
-				h.Transport = s.cell.Transport(i)
-				api, server := s.cell.Listen(i, 8080), &http.Server{Handler: h}
+				h.Transport = s.Cell.Transport(i)
+				api, server := s.Cell.Listen(i, 8080), &http.Server{Handler: h}
 				defer server.Close()
 				ctx, stop := context.WithCancel(s.Context())
 				defer stop()
@@ -83,15 +83,15 @@ func TestSwitchoverClosesEventStreamsAndDrainsOthers(t *testing.T) {
 				s.awaitLeader()
 			}
 			request, err := http.NewRequest(tc.method, "http://n1:8080/", nil)
-			s.must(err)
+			s.Must(err)
 			request.Header.Set("Accept", "text/event-stream")
-			answer, err := s.cell.Transport(chubbytest.Outside).RoundTrip(request)
-			s.must(err)
+			answer, err := s.Cell.Transport(chubbytest.Outside).RoundTrip(request)
+			s.Must(err)
 			defer answer.Body.Close()
 			time.Sleep(time.Second)
 
 			began := time.Now()
-			s.must(s.cell.Node(0).Switchover(s.Context(), path, "n1"))
+			s.Must(s.Cell.Node(0).Switchover(s.Context(), path, "n1"))
 			if took := time.Since(began); tc.drains && took < 5*time.Second || !tc.drains && took > 500*time.Millisecond {
 				s.Errorf("the handover took %v", took)
 			}

@@ -45,7 +45,7 @@ func TestStatusPageListsCandidates(t *testing.T) {
 		}
 		s.startNamed("plain", healthy, nil)
 		s.begin()
-		pages := chubbyhttp.Handler("", s.cell.Node(0))
+		pages := chubbyhttp.Handler("", s.Cell.Node(0))
 		s.wantText(fetch(pages, "/", "text/html"), "&lt;c0&gt; (priority 0)", "13 stand by", "!<c0>", "!no leader",
 			"next: &lt;c11&gt; (priority 1), &lt;c9&gt; (priority 1), ", "&lt;c6&gt; (priority 0) and 3 more")
 		s.wantText(fetch(pages, "/status.json", ""), `"waiting": 13`, `"priority": 1`)
@@ -56,7 +56,7 @@ func TestStatusPageListsCandidates(t *testing.T) {
 // last ten minutes.
 func TestStatusPageReportsFlappingElection(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
-		node := s.cell.Node(0)
+		node := s.Cell.Node(0)
 		pages := chubbyhttp.Handler("", node)
 		stop := s.on(0, failsAfter(time.Second), nil)
 		time.Sleep(10 * time.Second)
@@ -71,8 +71,8 @@ func TestStatusPageReportsFlappingElection(t *testing.T) {
 		s.wantText(fetch(chubbyhttp.Pages{HideNames: true}.Handler("", node), "/metrics", ""), `path="hidden-`, "!"+path)
 		s.wantText(fetch(pages, "/metrics", ""), "chubby_election_wins_total"+labels+"13")
 
-		s.must(errOf(node.SetACL(s.Context(), "/", chubby.ACLNames{Read: "ops", Write: "ops", ChangeACL: "ops"})))
-		s.must(errOf(node.Set(s.Context(), "/acl/ops", []byte("n0"))))
+		s.Must(errOf(node.SetACL(s.Context(), "/", chubby.ACLNames{Read: "ops", Write: "ops", ChangeACL: "ops"})))
+		s.Must(errOf(node.Set(s.Context(), "/acl/ops", []byte("n0"))))
 		time.Sleep(2 * time.Second)
 		for _, page := range []string{"/", "/status.json", "/metrics"} {
 			s.wantText(fetch(pages, page, ""), "!"+path)
@@ -84,15 +84,15 @@ func TestStatusPageReportsFlappingElection(t *testing.T) {
 // that the election has no leader and explains why.
 func TestStatusPageReportsElectionWithoutLeader(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
-		node := s.cell.Node(0)
+		node := s.Cell.Node(0)
 		reader, err := node.RLock(s.Context(), path)
-		s.must(err)
+		s.Must(err)
 		s.startNamed("a", healthy, ordered(0))
 		s.startNamed("b", healthy, nil)
 		time.Sleep(2 * time.Second)
 		pages := chubbyhttp.Handler("", node)
 		s.wantText(fetch(pages, "/", "text/html"), "HEALTHY", path+" has 2 candidates and no leader", "shared mode")
-		s.must(reader.Unlock(s.Context()))
+		s.Must(reader.Unlock(s.Context()))
 		time.Sleep(2 * time.Second)
 		s.wantText(fetch(pages, "/", ""), "!no leader")
 	})
@@ -103,10 +103,10 @@ func TestStatusPageReportsElectionWithoutLeader(t *testing.T) {
 func TestRemoteCandidatesExportElectionMetrics(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		const leading, wins = "chubby_election_leading" + labels, "chubby_election_wins_total" + labels
-		a, b := s.cell.Dial(), s.cell.Dial()
-		stop := s.start(a, "a", healthy, ordered(0))
+		a, b := s.Cell.Dial(), s.Cell.Dial()
+		stop := s.Campaign(a, "a", healthy, ordered(0))
 		time.Sleep(time.Second)
-		s.start(b, "b", healthy, nil)
+		s.Campaign(b, "b", healthy, nil)
 		time.Sleep(time.Second)
 		s.wantText(fetch(chubbyhttp.Metrics(a), "/", ""), leading+"1", wins+"1")
 		s.wantText(fetch(chubbyhttp.Metrics(b), "/", ""), leading+"0", wins+"0")
@@ -117,9 +117,9 @@ func TestRemoteCandidatesExportElectionMetrics(t *testing.T) {
 
 		// With more than 100 elections, a standby does not report that it is not leading. The leader's
 		// series may have been left out, and the election would then appear to have no leader.
-		s.start(a, "a", healthy, nil)
+		s.Campaign(a, "a", healthy, nil)
 		for i := range 150 {
-			s.must(errOf(a.Campaign(context.Background(), fmt.Sprint("/shards/", i), nil)))
+			s.Must(errOf(a.Campaign(context.Background(), fmt.Sprint("/shards/", i), nil)))
 		}
 		time.Sleep(time.Minute) // elections beyond the first 100 are reported only after a minute
 		if n := len(a.Metrics()); n != 200 {

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"net/http"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbyhttp"
+	"github.com/chubbygo/chubby/internal/test/service"
 	"github.com/chubbygo/chubby/recipes"
 )
 
@@ -25,22 +25,19 @@ type call struct {
 	began time.Time
 }
 
-// startCalls runs a candidate until the test ends, and returns the calls of its function. Unlike start,
-// it allows calls to overlap.
-func (s *stage) startCalls(c runner, fn leaderFunc, opts ...chubby.LockOption) <-chan call {
-	ctx, cancel := context.WithCancel(context.Background())
+// startCalls runs a candidate until the test ends, and returns the calls of its function. Unlike
+// Campaign, it allows calls to overlap.
+func (s *stage) startCalls(c service.Runner, fn leaderFunc, opts ...chubby.LockOption) <-chan call {
 	calls := make(chan call, 1000)
-	var wg sync.WaitGroup
-	wg.Go(func() {
+	s.Go(func(ctx context.Context) {
 		err := c.RunLeader(ctx, path, nil, func(ctx context.Context, l *chubby.Leadership) error {
 			calls <- call{ctx, l, time.Now()}
 			return fn(ctx, l)
 		}, opts...)
-		if ctx.Err() == nil {
+		if s.Context().Err() == nil {
 			s.Errorf("RunLeader returned %v", err)
 		}
 	})
-	s.stoppers = append(s.stoppers, cancel, wg.Wait)
 	return calls
 }
 
@@ -64,8 +61,7 @@ func (s *stage) wantGap(first, next call, want time.Duration) {
 
 // deadlock returns a leader function that ignores its context until wake is called. Later calls work.
 func (s *stage) deadlock() (fn leaderFunc, wake func()) {
-	woken, wake := context.WithCancel(context.Background())
-	s.stoppers = append(s.stoppers, wake)
+	woken, wake := context.WithCancel(s.Context())
 	return func(ctx context.Context, l *chubby.Leadership) error {
 		if woken.Err() != nil {
 			return progresses(ctx, l)
@@ -104,9 +100,9 @@ func TestWatchdogReplacesDeadlockedLeader(t *testing.T) {
 		"long LockDelay":  {option: chubby.LockDelay(40 * time.Second), remote: true, grace: 40 * time.Second},
 	} {
 		run(t, name, 2, withDir, func(s *stage) {
-			client, probe, other := s.cell.Node(0).Client, chubbyhttp.Handler("", s.cell.Node(0)), s.cell.Node(1)
+			client, probe, other := s.Cell.Node(0).Client, chubbyhttp.Handler("", s.Cell.Node(0)), s.Cell.Node(1)
 			if c.remote {
-				client = s.cell.Dial()
+				client = s.Cell.Dial()
 				probe = chubbyhttp.Livez(client)
 			}
 			hangs, wake := s.deadlock()
@@ -140,7 +136,7 @@ func TestWatchdogReplacesDeadlockedLeader(t *testing.T) {
 			wantCandidates(2)
 			s.wantCode(probe, "/livez?stuck=10s", http.StatusOK)
 			s.wantText(fetch(chubbyhttp.Metrics(client), "/", ""), failedTerms+"1\n")
-			s.must(context.Cause(second.ctx))
+			s.Must(context.Cause(second.ctx))
 		})
 	}
 }
@@ -148,7 +144,7 @@ func TestWatchdogReplacesDeadlockedLeader(t *testing.T) {
 // The lock of a function that returns when its Watchdog expires is released without a LockDelay.
 func TestWatchdogReleasesWhenFunctionReturns(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
-		calls := s.startCalls(s.cell.Node(0), waitsForever, chubby.Watchdog(watchdog), chubby.LockDelay(time.Minute))
+		calls := s.startCalls(s.Cell.Node(0), waitsForever, chubby.Watchdog(watchdog), chubby.LockDelay(time.Minute))
 		first, second := s.nextCall(calls), s.nextCall(calls)
 		s.wantGap(first, second, watchdog)
 		time.Sleep(watchdog / 2)
@@ -162,11 +158,11 @@ func TestWatchdogReplacesLeaderThatWasAskedToStepDown(t *testing.T) {
 	for name, option := range map[string]chubby.LockOption{"Switchover": {}, "Preempt": chubby.Preempt(time.Second)} {
 		run(t, name, 2, withDir, func(s *stage) {
 			hangs, _ := s.deadlock()
-			first := s.nextCall(s.startCalls(s.cell.Node(0), hangs, chubby.Watchdog(watchdog), chubby.Priority(0)))
-			successor := s.startCalls(s.cell.Node(1), progresses, chubby.Priority(1), option)
+			first := s.nextCall(s.startCalls(s.Cell.Node(0), hangs, chubby.Watchdog(watchdog), chubby.Priority(0)))
+			successor := s.startCalls(s.Cell.Node(1), progresses, chubby.Priority(1), option)
 			time.Sleep(time.Second)
 			if name == "Switchover" {
-				s.must(s.cell.Node(1).Switchover(s.Context(), path, "n1"))
+				s.Must(s.Cell.Node(1).Switchover(s.Context(), path, "n1"))
 			}
 			s.wantGap(first, s.nextCall(successor), watchdog+5*time.Second)
 			if cause := context.Cause(first.ctx); !errors.Is(cause, chubby.ErrStepDown) {
@@ -180,12 +176,12 @@ func TestWatchdogReplacesLeaderThatWasAskedToStepDown(t *testing.T) {
 // not that of a leader whose Watchdog expired.
 func TestWatchdogDuringLossOfQuorum(t *testing.T) {
 	interrupt := func(s *stage) {
-		s.cell.Partition([]int{0})
+		s.Cell.Partition([]int{0})
 		time.Sleep(30 * time.Second)
-		s.cell.Heal()
+		s.Cell.Heal()
 	}
 	run(t, "returned", 2, withDir, func(s *stage) {
-		calls := s.startCalls(s.cell.Node(0), progresses, chubby.Watchdog(watchdog))
+		calls := s.startCalls(s.Cell.Node(0), progresses, chubby.Watchdog(watchdog))
 		first := s.nextCall(calls)
 		interrupt(s)
 		again := s.nextCall(calls)
@@ -196,9 +192,9 @@ func TestWatchdogDuringLossOfQuorum(t *testing.T) {
 	})
 	run(t, "deadlocked", 2, withDir, func(s *stage) {
 		hangs, _ := s.deadlock()
-		first := s.nextCall(s.startCalls(s.cell.Node(0), hangs, chubby.Watchdog(2*watchdog)))
+		first := s.nextCall(s.startCalls(s.Cell.Node(0), hangs, chubby.Watchdog(2*watchdog)))
 		interrupt(s)
-		s.nextCall(s.startCalls(s.cell.Node(1), progresses))
+		s.nextCall(s.startCalls(s.Cell.Node(1), progresses))
 		if first.l.Context().Err() == nil {
 			s.Error("the former leader has a live context")
 		}
@@ -209,20 +205,20 @@ func TestWatchdogDuringLossOfQuorum(t *testing.T) {
 func TestWatchdogAcrossRejoin(t *testing.T) {
 	run(t, "", 3, func(o *chubby.Options) { o.Expect, o.Rejoin = 3, true }, func(s *stage) {
 		hangs, wake := s.deadlock()
-		calls := s.startCalls(s.cell.Node(0), hangs, chubby.Watchdog(watchdog), chubby.Priority(0))
+		calls := s.startCalls(s.Cell.Node(0), hangs, chubby.Watchdog(watchdog), chubby.Priority(0))
 		first := s.nextCall(calls)
-		s.cell.Crash(1)
-		s.cell.Crash(2)
-		s.cell.Restart(1)
-		s.cell.Restart(2)
-		other := s.nextCall(s.startCalls(s.cell.Node(1), waitsForever, chubby.Watchdog(3*watchdog)))
+		s.Cell.Crash(1)
+		s.Cell.Crash(2)
+		s.Cell.Restart(1)
+		s.Cell.Restart(2)
+		other := s.nextCall(s.startCalls(s.Cell.Node(1), waitsForever, chubby.Watchdog(3*watchdog)))
 		if other.l.Sequencer().Epoch <= first.l.Sequencer().Epoch {
 			s.Fatalf("%v follows %v, want a new cell", other.l.Sequencer(), first.l.Sequencer())
 		}
 		wake()
 		again := s.nextCall(calls)
 		time.Sleep(2 * watchdog)
-		s.must(context.Cause(again.ctx))
+		s.Must(context.Cause(again.ctx))
 		if lines := s.log.with("Priority has no effect"); len(lines) > 0 {
 			s.Errorf("the log blames Priority for the outage: %s", lines)
 		}
@@ -232,11 +228,11 @@ func TestWatchdogAcrossRejoin(t *testing.T) {
 // Progress that comes after the deadline does not save a leader whose timers were paused.
 func TestWatchdogCountsPauseOfProcess(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
-		first := s.nextCall(s.startCalls(s.cell.Node(0), waitsForever, chubby.Watchdog(2*time.Second)))
-		s.cell.Stall(0)
+		first := s.nextCall(s.startCalls(s.Cell.Node(0), waitsForever, chubby.Watchdog(2*time.Second)))
+		s.Cell.Stall(0)
 		time.Sleep(3 * time.Second)
 		first.l.Progress()
-		s.cell.Resume(0)
+		s.Cell.Resume(0)
 		time.Sleep(time.Millisecond)
 		if cause := context.Cause(first.ctx); !errors.Is(cause, chubby.ErrNoProgress) {
 			s.Errorf("the cause is %v, want ErrNoProgress", cause)
@@ -249,7 +245,7 @@ func TestWatchdogIgnoresLeaderThatResigned(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		ctx, cancel := context.WithTimeout(s.Context(), time.Minute)
 		defer cancel()
-		s.must(s.cell.Node(0).RunLeader(ctx, path, nil, func(ctx context.Context, l *chubby.Leadership) error {
+		s.Must(s.Cell.Node(0).RunLeader(ctx, path, nil, func(ctx context.Context, l *chubby.Leadership) error {
 			defer time.Sleep(2 * watchdog)
 			return l.Resign(ctx)
 		}, chubby.Watchdog(watchdog)))
@@ -259,7 +255,7 @@ func TestWatchdogIgnoresLeaderThatResigned(t *testing.T) {
 // Only RunLeader accepts a Watchdog, and only one with a usable duration.
 func TestWatchdogIsRefusedElsewhere(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
-		n, ctx, option := s.cell.Node(0), s.Context(), chubby.Watchdog(watchdog)
+		n, ctx, option := s.Cell.Node(0), s.Context(), chubby.Watchdog(watchdog)
 		for name, err := range map[string]error{
 			"Lock":       errOf(n.Lock(ctx, "/a", option)),
 			"TryRLock":   errOf(n.TryRLock(ctx, "/b", option)),

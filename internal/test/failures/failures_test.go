@@ -58,7 +58,7 @@ func (o outcome) andAlerts(more string) outcome {
 
 type failure struct {
 	name     string
-	cause    func(s *service)
+	cause    func(s *monitored)
 	disks    outcome
 	diskless outcome // the zero value means the same as disks
 
@@ -70,38 +70,35 @@ type failure struct {
 // deadlocks while its context is live, and package celltest covers a disk that was restored from a
 // snapshot.
 var failures = []failure{
-	{name: "rolling update", harmless: true, disks: recovered, cause: (*service).update},
-	{name: "leader crashes and restarts", harmless: true, disks: recovered, cause: func(s *service) {
+	{name: "rolling update", harmless: true, disks: recovered, cause: (*monitored).update},
+	{name: "leader crashes and restarts", harmless: true, disks: recovered, cause: func(s *monitored) {
 		i := s.leader()
-		s.stop(i, s.cell.Kill)
+		s.Kill(i, s.Cell.Kill)
 		s.pass(scrapeInterval)
 		s.restart(i)
 	}},
-	{name: "leader freezes", harmless: true, disks: recovered, cause: func(s *service) {
-		i := s.leader()
-		s.cell.Stall(i)
-		time.Sleep(20 * time.Second)
-		s.cell.Resume(i)
+	{name: "leader freezes", harmless: true, disks: recovered, cause: func(s *monitored) {
+		s.Freeze(s.leader(), 20*time.Second)
 	}},
-	{name: "leader crashes and stays down", disks: memberUnreachable, diskless: replicaMissing, cause: func(s *service) {
-		s.stop(s.leader(), s.cell.Kill)
+	{name: "leader crashes and stays down", disks: memberUnreachable, diskless: replicaMissing, cause: func(s *monitored) {
+		s.Kill(s.leader(), s.Cell.Kill)
 	}},
-	{name: "machine of the leader dies", disks: memberUnreachable, diskless: replicaMissing, cause: func(s *service) {
-		s.stop(s.leader(), s.cell.Crash)
+	{name: "machine of the leader dies", disks: memberUnreachable, diskless: replicaMissing, cause: func(s *monitored) {
+		s.Kill(s.leader(), s.Cell.Crash)
 	}},
 	{
 		name:     "leader is cut off",
-		cause:    func(s *service) { s.cell.Partition([]int{s.leader()}) },
+		cause:    func(s *monitored) { s.Cell.Partition([]int{s.leader()}) },
 		disks:    memberUnreachable.andAlerts("NodeWithoutLeader"),
 		diskless: replicaMissing.andAlerts("NodeWithoutLeader"),
 	},
 	{
 		name: "leader ignores its cancelled context",
-		cause: func(s *service) {
+		cause: func(s *monitored) {
 			s.hangs.Store(true)
 			ctx, cancel := context.WithTimeout(s.Context(), 10*time.Second)
 			defer cancel()
-			if err := s.cell.Node(0).Switchover(ctx, election, ""); !errors.Is(err, chubby.ErrUncertain) {
+			if err := s.Cell.Node(0).Switchover(ctx, election, ""); !errors.Is(err, chubby.ErrUncertain) {
 				s.Fatalf("Switchover returns %v, want ErrUncertain", err)
 			}
 		},
@@ -113,7 +110,7 @@ var failures = []failure{
 	},
 	{
 		name:  "every new leader fails",
-		cause: func(s *service) { s.failAll() },
+		cause: func(s *monitored) { close(s.fails) },
 		disks: outcome{
 			state: health.Healthy, says: "leaders in the last 10 minutes", // the cell itself works
 			metrics: map[string]bound{"election_wins_total": above(5)},
@@ -121,28 +118,28 @@ var failures = []failure{
 			mayAlso: "NobodyLeads",
 		},
 	},
-	{name: "standby stays down", disks: memberUnreachable, diskless: replicaMissing, cause: func(s *service) {
-		s.stop((s.leader()+1)%3, s.cell.Stop)
+	{name: "standby stays down", disks: memberUnreachable, diskless: replicaMissing, cause: func(s *monitored) {
+		s.Kill((s.leader()+1)%3, s.Cell.Stop)
 	}},
-	{name: "two replicas die", disks: quorumLost, diskless: notBootstrapped, cause: func(s *service) {
-		s.stop(0, s.cell.Crash)
-		s.stop(1, s.cell.Crash)
+	{name: "two replicas die", disks: quorumLost, diskless: notBootstrapped, cause: func(s *monitored) {
+		s.Kill(0, s.Cell.Crash)
+		s.Kill(1, s.Cell.Crash)
 	}},
 	{
 		name:  "all replicas are cut off from each other",
-		cause: func(s *service) { s.cell.Partition([]int{0}, []int{1}, []int{2}) },
+		cause: func(s *monitored) { s.Cell.Partition([]int{0}, []int{1}, []int{2}) },
 		disks: outcome{
 			state: health.NoLeader, metrics: quorumLost.metrics, alerts: quorumLost.alerts,
 		},
 	},
 	{
 		name:  "all replicas are down",
-		cause: (*service).crashAll,
+		cause: (*monitored).crashAll,
 		disks: outcome{state: health.Unreachable, metrics: map[string]bound{"has_leader": absent}, alerts: "Gone"},
 	},
 	{
 		name: "all replicas restart", harmless: true,
-		cause: func(s *service) {
+		cause: func(s *monitored) {
 			s.crashAll()
 			for i := range 3 {
 				s.restart(i)
@@ -150,16 +147,16 @@ var failures = []failure{
 		},
 		disks: recovered, diskless: recovered.andAlerts("FoundedAnew"),
 	},
-	{name: "cell does not bootstrap", disks: notBootstrapped, cause: func(s *service) {
+	{name: "cell does not bootstrap", disks: notBootstrapped, cause: func(s *monitored) {
 		for i := range 3 {
-			s.stop(i, func(i int) { s.cell.Wipe(i, false) })
+			s.Kill(i, func(i int) { s.Cell.Wipe(i, false) })
 		}
 		s.restart(0)
 		s.restart(1)
 	}},
 	{
 		name:  "two cells",
-		cause: (*service).startSecondCell,
+		cause: (*monitored).startSecondCell,
 		disks: outcome{
 			state: health.Degraded, says: "is in another cell",
 			metrics: map[string]bound{"election_leading": is(1)},
@@ -168,9 +165,9 @@ var failures = []failure{
 	},
 	{
 		name: "disks are nearly full", onlyDisks: true,
-		cause: func(s *service) {
+		cause: func(s *monitored) {
 			for i := range 3 {
-				s.cell.SetFree(i, 60e6)
+				s.Cell.SetFree(i, 60e6)
 			}
 		},
 		disks: outcome{
@@ -181,21 +178,21 @@ var failures = []failure{
 	},
 	{
 		name: "disk is slow", onlyDisks: true,
-		cause: func(s *service) { s.cell.SlowDisk(s.raftFollower(), 1200*time.Millisecond) },
+		cause: func(s *monitored) { s.Cell.SlowDisk(s.raftFollower(), 1200*time.Millisecond) },
 		disks: outcome{
 			state: health.Degraded, says: "a write to the disk of",
 			metrics: map[string]bound{"disk_write_seconds": above(1), "election_leading": is(1)},
 			alerts:  "SlowDisk",
 		},
 	},
-	{name: "disk is lost", onlyDisks: true, disks: memberUnreachable.andAlerts("NodeWithoutLeader"), cause: func(s *service) {
+	{name: "disk is lost", onlyDisks: true, disks: memberUnreachable.andAlerts("NodeWithoutLeader"), cause: func(s *monitored) {
 		i := s.raftFollower()
-		s.stop(i, func(i int) { s.cell.Wipe(i, false) })
+		s.Kill(i, func(i int) { s.Cell.Wipe(i, false) })
 		s.restart(i)
 	}},
 	{
 		name:  "CPUs are saturated", // a node notices this by the slow responses of the other nodes
-		cause: func(s *service) { s.cell.Delay(400*time.Millisecond, 420*time.Millisecond) },
+		cause: func(s *monitored) { s.Cell.Delay(400*time.Millisecond, 420*time.Millisecond) },
 		disks: outcome{
 			state: health.Healthy, says: "chubby doctor", // the cell works, so the finding is advice
 			metrics: map[string]bound{"slow_answer_seconds": above(0), "election_leading": is(1)},
