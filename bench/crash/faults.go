@@ -226,7 +226,7 @@ func restartProxies(l *lab, _ *netns.Machine) func(*process) func() {
 }
 
 // chooseSandboxNetwork prefers gVisor's own network stack. Older versions refuse it on new kernels;
-// then the sandbox uses the stack of its machine, and gVisor still answers the socket options.
+// then the sandbox uses the stack of its machine, and gVisor still handles the socket options.
 func (l *lab) chooseSandboxNetwork() (err error) {
 	for _, network := range []string{"sandbox", "host"} {
 		l.sandboxNetwork = network

@@ -19,7 +19,7 @@ import (
 	"github.com/chubbygo/chubby/bench/internal/child"
 )
 
-// forger is a middlebox on the lab's router that ends connections with forged segments that have
+// forger is a middlebox on the lab's router that closes connections with forged segments that have
 // the right sequence numbers.
 type forger struct {
 	mu    sync.Mutex
@@ -91,7 +91,7 @@ func (f *forger) recordPacket(packet []byte) {
 	}
 }
 
-// forge ends each connection that comes from host, with FINs and then with resets, each without a
+// forge closes each connection that comes from host, with FINs and then with resets, each without a
 // signature and with a wrong one. It returns how many of the connections are signed.
 func (f *forger) forge(host string) (signed int) {
 	f.mu.Lock()

@@ -28,12 +28,21 @@ const (
 	medianMaxLeader   = 400 * time.Millisecond // if the killed process was also the Raft leader
 )
 
+// victim is the role that the elected process has in the cell when it is killed.
+type victim int
+
+const (
+	anyMember victim = iota // a member, which is the Raft leader only by chance
+	remoteClient
+	raftLeader
+)
+
 // killElected repeatedly kills and restarts the elected process. It takes turns between SIGKILL, a
 // panic and the OOM killer, and measures how soon the next process leads.
-func killElected(l *lab, dialled bool) string {
+func killElected(l *lab, v victim) string {
 	members := l.startMembers()
 	candidates := members
-	if dialled {
+	if v == remoteClient {
 		candidates = []*process{
 			l.start(settings{Machine: "x", Client: true}),
 			l.start(settings{Machine: "y", Client: true}),
@@ -51,14 +60,13 @@ func killElected(l *lab, dialled bool) string {
 	byWay := make(map[string][]time.Duration)
 	elected := l.nextLeader().process
 	for i := range *kills / 2 {
-		elected.awaitLifelines()
-		var cell report
-		for _, m := range members {
-			await("the candidates", func() bool {
-				cell = m.query(orderStatus)
-				return cell.Ready && cell.Waiters == len(candidates)-1
-			})
+		awaitStandbys(members, len(candidates)-1)
+		if v == raftLeader {
+			elected.becomeRaftLeader()
 		}
+		time.Sleep(*pause)
+		elected.awaitLifelines()
+		cell := awaitStandbys(members, len(candidates)-1)
 		survivor := members[0]
 		if survivor == elected {
 			survivor = members[1]
@@ -84,7 +92,7 @@ func killElected(l *lab, dialled bool) string {
 		if took > provedWithin && !*short {
 			fail("kill %d (%s): the next one led after %v", i+1, way, took)
 		}
-		if cell.CellLeader == elected.Machine {
+		if cell.RaftLeader == elected.Machine {
 			ledCell = append(ledCell, took)
 		} else {
 			plain, byWay[way] = append(plain, took), append(byWay[way], took)
@@ -101,8 +109,11 @@ func killElected(l *lab, dialled bool) string {
 			text += "\n  " + way + ": " + summarize(byWay[way])
 		}
 	}
-	if !dialled {
+	if v == anyMember {
 		text += "\nif the dead one also led the cell: " + summarize(ledCell)
+	}
+	if v == raftLeader {
+		text = fmt.Sprintf("with %d voters, the next one leads after: %s", *voters, summarize(ledCell))
 	}
 	if *kills >= minKillsForBounds && (median(plain) > medianMax || median(ledCell) > medianMaxLeader) {
 		fail("%s\nthe medians should be at most %v and %v", text, medianMax, medianMaxLeader)
@@ -110,11 +121,33 @@ func killElected(l *lab, dialled bool) string {
 	return text + note
 }
 
-func median(times []time.Duration) time.Duration {
+// awaitStandbys waits until each member is ready and knows of n waiting candidates. It returns the
+// last member's report.
+func awaitStandbys(members []*process, n int) (last report) {
+	for _, m := range members {
+		await("the candidates", func() bool {
+			last = m.query(orderStatus)
+			return last.Ready && last.Waiters == n
+		})
+	}
+	return last
+}
+
+// becomeRaftLeader transfers the Raft leadership to a member, unless the member has it already.
+func (p *process) becomeRaftLeader() {
+	await("the transfer of the Raft leadership", func() bool {
+		return p.query(orderStatus).RaftLeader == p.Machine || p.query(orderTransfer).RaftLeader == p.Machine
+	})
+}
+
+func median(times []time.Duration) time.Duration { return percentile(times, 50) }
+
+// percentile returns the shortest of the times that is longer than p percent of them, for p below 100.
+func percentile(times []time.Duration, p int) time.Duration {
 	if len(times) == 0 {
 		return 0
 	}
-	return slices.Sorted(slices.Values(times))[len(times)/2]
+	return slices.Sorted(slices.Values(times))[len(times)*p/100]
 }
 
 func summarize(times []time.Duration) string {
@@ -122,8 +155,8 @@ func summarize(times []time.Duration) string {
 		return "no kills"
 	}
 	const unit = 100 * time.Microsecond
-	return fmt.Sprintf("median %v, at most %v, in %d kills",
-		median(times).Round(unit), slices.Max(times).Round(unit), len(times))
+	return fmt.Sprintf("median %v, 90th percentile %v, at most %v, in %d kills",
+		median(times).Round(unit), percentile(times, 90).Round(unit), slices.Max(times).Round(unit), len(times))
 }
 
 // cgroupOf returns the path of a lab's memory cgroup, and the control files to write with their
@@ -165,7 +198,7 @@ func makeCgroup(dir string) (string, error) {
 	return path, err
 }
 
-// removeCgroup removes the cgroup of a lab that has ended, if the lab made one.
+// removeCgroup removes the cgroup of a lab that has exited, if the lab made one.
 func removeCgroup(dir string) {
 	path, _ := cgroupOf(dir)
 	_ = os.Remove(path)
@@ -201,7 +234,7 @@ func measureMemory(l *lab) string {
 		}
 	}
 	more := resident[1] - resident[0]
-	text := fmt.Sprintf("%d clients: the three members together have %.1f MB resident without lifelines, "+
+	text := fmt.Sprintf("%d clients: the members together have %.1f MB resident without lifelines, "+
 		"and %.1f MB more with them",
 		*clients, float64(resident[0])/1e6, float64(more)/1e6)
 	if *clients >= 1000 && more > *clients*bytesPerClientMax {

@@ -27,8 +27,8 @@ const (
 	port        = "8900"
 )
 
-// The names of the machines that run the members, and of those that run remote clients.
-var memberMachines, clientMachines = []string{"a", "b", "c"}, []string{"x", "y"}
+// The names of the machines that can run members, and of those that run remote clients.
+var memberMachines, clientMachines = []string{"a", "b", "c", "d", "e", "f", "g"}, []string{"x", "y"}
 
 // lab is the router of one case, and the parent of its workers. On a failure the process exits, and
 // the kernel removes the workers and the network.
@@ -89,10 +89,10 @@ func runLab(name string) {
 		leaders:  make(chan leader, 1024),
 	}
 	l.board = openBoard(filepath.Join(l.dir, "board"))
-	for i, m := range slices.Concat(memberMachines, clientMachines) {
+	for i, m := range slices.Concat(memberMachines[:*voters], clientMachines) {
 		l.machines[m] = must(netns.NewRouted(i))
 	}
-	for _, m := range memberMachines {
+	for _, m := range memberMachines[:*voters] {
 		l.peers[m] = l.machines[m].Addr + ":" + port
 	}
 	if name == probeCase {
@@ -173,7 +173,7 @@ func (p *process) query(order string) report {
 	}
 }
 
-// signal sends a signal to a worker. If the worker has ended already, the failure says how.
+// signal sends a signal to a worker. If the worker has exited already, the failure says how.
 func (p *process) signal(s syscall.Signal) {
 	err := p.Signal(s)
 	if errors.Is(err, os.ErrProcessDone) {
@@ -208,7 +208,7 @@ func (p *process) awaitProvedCrash(before int) {
 // startMembers starts the cell. Its members do not campaign yet.
 func (l *lab) startMembers() []*process {
 	var members []*process
-	for _, m := range memberMachines {
+	for _, m := range memberMachines[:*voters] {
 		members = append(members, l.start(settings{Machine: m}))
 	}
 	return members

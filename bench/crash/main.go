@@ -22,9 +22,11 @@ import (
 )
 
 var (
-	kills   = flag.Int("kills", 200, "how often the elected process is killed: half members, half dialled clients")
-	clients = flag.Int("clients", 1000, "dialled clients for the case memory")
-	short   = flag.Bool("short", false, "6 kills, and each fault once for 3 s; four cases at a time")
+	kills   = flag.Int("kills", 200, "each kill/ case kills the elected process half this many times")
+	voters  = flag.Int("voters", 3, "members of the cell, 3 to 7")
+	pause   = flag.Duration("pause", 0, "how long the cell is left idle before each kill")
+	clients = flag.Int("clients", 1000, "remote clients for the case memory")
+	short   = flag.Bool("short", false, "3 kills in each kill/ case, and each fault once for 3 s; four cases at a time")
 	only    = flag.String("run", "", "run only the cases that match this regular expression")
 	labOf   = flag.String("lab", "", "for the program itself: run this case in the present namespaces")
 	work    = flag.String("worker", "", "for the program itself: be a worker with these settings")
@@ -38,8 +40,9 @@ type trial struct {
 
 func trials() []trial {
 	all := []trial{
-		{"kill/member", func(l *lab) string { return killElected(l, false) }},
-		{"kill/client", func(l *lab) string { return killElected(l, true) }},
+		{"kill/member", func(l *lab) string { return killElected(l, anyMember) }},
+		{"kill/client", func(l *lab) string { return killElected(l, remoteClient) }},
+		{"kill/raft-leader", func(l *lab) string { return killElected(l, raftLeader) }},
 	}
 	for i, f := range faults {
 		for j, kind := range []string{"member", "client"} {
@@ -62,7 +65,7 @@ func main() {
 	}
 	chosen, err := regexp.Compile(*only)
 	switch {
-	case err != nil || flag.NArg() > 0 || *kills < 2 || *clients < 1:
+	case err != nil || flag.NArg() > 0 || *kills < 2 || *clients < 1 || *voters < 3 || *voters > len(memberMachines) || *pause < 0:
 		flag.Usage()
 		os.Exit(2)
 	case *work != "":

@@ -39,10 +39,11 @@ const (
 	orderPanic    = "panic"
 	orderAllocate = "allocate" // allocate memory until the kernel kills the worker
 
-	// The worker answers these orders with a report.
-	orderStatus = "status"
-	orderMemory = "memory"
-	orderClose  = "close" // close the descriptors of the worker's lifelines
+	// The worker responds to these orders with a report.
+	orderStatus   = "status"
+	orderMemory   = "memory"
+	orderClose    = "close"    // close the descriptors of the worker's lifelines
+	orderTransfer = "transfer" // try to become the Raft leader
 )
 
 const (
@@ -56,7 +57,7 @@ type report struct {
 	Two   bool  // the worker still acted as leader after its successor had started
 
 	Crash      chubby.CrashStatus
-	CellLeader string // the Raft leader's ID, if the worker is a member
+	RaftLeader string // the Raft leader's ID, if the worker is a member
 	Ready      bool
 	Waiters    int
 	Crashed    int // the number of sessions that crash detection has ended
@@ -118,6 +119,10 @@ func runWorker(arg string) {
 			allocate(shared)
 		case orderMemory:
 			r.Resident = residentBytes()
+		case orderTransfer:
+			ctx, cancel := context.WithTimeout(context.Background(), waitTimeout/10)
+			_ = client.TransferLeadership(ctx, s.Machine) // the lab reads the result from the report, and retries
+			cancel()
 		case orderClose:
 			r.Closed = closeMappedSockets()
 			// chubby cannot write the new session to the closed descriptors, so it notices the
@@ -127,7 +132,7 @@ func runWorker(arg string) {
 		r.Crash = client.CrashStatus()
 		if node != nil {
 			s := node.Status()
-			r.CellLeader, r.Ready, r.Waiters = s.LeaderID, s.Ready, s.Waiters
+			r.RaftLeader, r.Ready, r.Waiters = s.LeaderID, s.Ready, s.Waiters
 			r.Crashed, r.Lifelines = s.Crashed, s.Lifelines
 		}
 		sendReport(r)
