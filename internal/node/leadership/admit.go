@@ -162,14 +162,15 @@ func (e *Entry) checkLimits(raw []byte, urgent bool) wire.Outcome {
 	return 0
 }
 
-// isStandby reports whether c is the campaign of a candidate with a Priority that already has a card
-// in the election. Such a candidate waits outside the lock's queue until it is next. A candidate
-// without a Priority would be in the queue already, so a limit must not refuse this one either.
+// isStandby reports whether c is the campaign of a candidate with a Priority that already has a
+// registration in the election. Such a candidate waits outside the lock's queue until it is next. A
+// candidate without a Priority would be in the queue already, so a limit must not refuse this one
+// either.
 //
 // The exception cannot grow the state without bound. A cell whose storage is full accepts no new
-// card, a session gets at most one more place in the queue than it has cards, and a grant only
-// replaces the value of an election that exists. The extra place is for a command that is sent
-// again, or that overtakes the cancellation of the previous campaign.
+// registration, a session gets at most one more place in the queue than it has registrations, and a
+// grant only replaces the value of an election that exists. The extra place is for a command that
+// is sent again, or that overtakes the cancellation of the previous campaign.
 func isStandby(root *state.State, c *command.Command) bool {
 	if c.Kind != command.KindLock || c.Mode != fence.Exclusive || !c.HasData {
 		return false
@@ -178,9 +179,9 @@ func isStandby(root *state.State, c *command.Command) bool {
 	if _, ok := root.Get(dir); !ok {
 		return false
 	}
-	prefix, cardsNeeded := candidacy.CardPrefix(c.Path, c.Session), max(root.WaitersOf(c.Path, c.Session), 1)
-	cards, _, _ := root.ListPart(c.Principal, dir, prefix, cardsNeeded, 0)
-	return len(cards) == cardsNeeded && strings.HasPrefix(cards[cardsNeeded-1].Path, prefix)
+	prefix, needed := candidacy.RegistrationPrefix(c.Path, c.Session), max(root.WaitersOf(c.Path, c.Session), 1)
+	registrations, _, _ := root.ListPart(c.Principal, dir, prefix, needed, 0)
+	return len(registrations) == needed && strings.HasPrefix(registrations[needed-1].Path, prefix)
 }
 
 // addsToFullDir reports whether a command would create an entry in a directory that already has

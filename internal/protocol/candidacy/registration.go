@@ -27,16 +27,16 @@ func invitationFile(path string, generation uint64) string {
 	return fmt.Sprint(invitationPrefix(path), generation)
 }
 
-// CardPrefix returns how the paths of a session's registrations begin. The Raft leader recognizes
+// RegistrationPrefix returns how the paths of a session's registrations begin. The Raft leader recognizes
 // standbys by this prefix, so it must be the same in all releases.
-func CardPrefix(path string, session uint64) string {
+func RegistrationPrefix(path string, session uint64) string {
 	return fmt.Sprintf("%s/%d-", Dir(path), session)
 }
 
 // registrationFile returns the file of a registration. number tells the campaigns of one session
 // apart.
 func registrationFile(path string, session, number uint64) string {
-	return fmt.Sprint(CardPrefix(path, session), number)
+	return fmt.Sprint(RegistrationPrefix(path, session), number)
 }
 
 // Registration is what a candidate tells the others. Candidates of different releases read each
