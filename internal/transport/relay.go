@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -78,16 +80,57 @@ func (p *peer) needsRelay() bool {
 	return broken && p.mu.inConfiguration && !now.Before(l.nextRelayAttempt)
 }
 
+// dialEitherRoute dials the peer directly and through a relay at the same time, and returns the
+// stream that opens first.
+//
+// Neither route may wait for the other. The last direct dial may have failed only because the peer
+// was restarting, and the relay may be the Raft leader that has just died. A request for a vote
+// would then be lost, although the peer is reachable.
+func (p *peer) dialEitherRoute(ctx context.Context, purpose purpose) (*Stream, error) {
+	p.mu.Lock()
+	narrow := time.Now().Before(p.mu.route.avoidUntil)
+	p.mu.Unlock()
+	if narrow { // A direct stream would open, and then lose large packets.
+		return p.dialViaRelay(ctx, purpose)
+	}
+	directCtx, stopDirect := context.WithCancel(ctx)
+	relayCtx, stopRelay := context.WithCancel(ctx)
+	var first atomic.Pointer[Stream]
+	finish := func(s *Stream, stop, stopOther context.CancelFunc) {
+		if s != nil && first.CompareAndSwap(nil, s) {
+			stopOther()
+			context.AfterFunc(s.ctx, stop) // The stream lives within the context of its dial.
+			return
+		}
+		if s != nil {
+			s.Fail(net.ErrClosed)
+		}
+		stop()
+	}
+	var relay sync.WaitGroup
+	relay.Go(func() {
+		s, _ := p.dialViaRelay(relayCtx, purpose) // The error of the direct route says more.
+		finish(s, stopRelay, stopDirect)
+	})
+	s, err := p.dialDirect(directCtx, purpose)
+	finish(s, stopDirect, stopRelay)
+	relay.Wait()
+	if s := first.Load(); s != nil {
+		return s, nil
+	}
+	return nil, err
+}
+
 // dialViaRelay opens a stream to the peer through another member. If that fails, it backs off and
 // returns the error of the direct route.
-func (p *peer) dialViaRelay(purpose purpose) (*Stream, error) {
-	s, err := p.openRelayedStream(purpose)
+func (p *peer) dialViaRelay(ctx context.Context, purpose purpose) (*Stream, error) {
+	s, err := p.openRelayedStream(ctx, purpose)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l := &p.mu.route
-	if err == nil {
+	if err == nil || ctx.Err() != nil {
 		l.relayBackoff = 0
-		return s, nil
+		return s, err
 	}
 	l.relayBackoff = min(max(2*l.relayBackoff, minRelayBackoff), maxRelayBackoff)
 	l.nextRelayAttempt = time.Now().Add(l.relayBackoff)
@@ -109,7 +152,7 @@ func (p *peer) logBrokenRoute(by raft.ServerID, cause error) {
 	}
 }
 
-func (p *peer) openRelayedStream(purpose purpose) (*Stream, error) {
+func (p *peer) openRelayedStream(ctx context.Context, purpose purpose) (*Stream, error) {
 	hello, err := p.t.newHello(purpose, p.id)
 	if err != nil {
 		return nil, err
@@ -118,13 +161,13 @@ func (p *peer) openRelayedStream(purpose purpose) (*Stream, error) {
 	if len(others) == 0 {
 		return nil, errors.New("there is no other member")
 	}
-	conn, err := dns.DialStaggered(p.ctx, others, func(ctx context.Context, by string) (net.Conn, error) {
+	conn, err := dns.DialStaggered(ctx, others, func(ctx context.Context, by string) (net.Conn, error) {
 		return p.t.connectThrough(ctx, raft.ServerID(by), p.id)
 	})
 	if err != nil {
 		return nil, err
 	}
-	s, err := p.t.handshakeAsDialler(p.ctx, conn, hello)
+	s, err := p.t.handshakeAsDialler(ctx, conn, hello)
 	if err != nil {
 		_ = conn.Close()
 		return nil, err
@@ -191,7 +234,7 @@ func (l *link) replaceWithDirect(s *Stream) {
 			timer.Stop()
 			return
 		}
-		direct, err := l.p.dialDirect(l.purpose)
+		direct, err := l.p.dialDirect(l.p.ctx, l.purpose)
 		if err == nil {
 			direct = l.p.adoptStream(direct)
 			l.mu.Lock()

@@ -6,6 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/chubbygo/chubby/internal/state"
+	"github.com/chubbygo/chubby/internal/transport"
 )
 
 // Listener is told what happens on a member, for logs and metrics; package monitor implements it.
@@ -29,6 +30,8 @@ type Leader struct {
 	Self   bool          // this node is the leader
 	Term   uint64        // the leader's term, or a newer one
 	Heard  time.Time     // when this node last heard from a leader; zero = never
+
+	Crash transport.Crash // the crash that has just caused an early election, if any
 }
 
 // Batch is the state machine's output for a batch of log entries.
