@@ -68,6 +68,13 @@ func (l *link) awaitStream(ctx context.Context, keepTrying bool) (*Stream, error
 	}
 }
 
+// currentStream returns the open stream, or nil.
+func (l *link) currentStream() *Stream {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.mu.stream
+}
+
 // waitErr returns why a caller should stop waiting for a stream, or nil. The caller holds l.mu.
 func (l *link) waitErr(ctx context.Context) error {
 	var err error

@@ -45,6 +45,9 @@ type Member interface {
 	// StopOnOverwrite is called when a Raft leader lacks an entry that this node's newest snapshot
 	// covers.
 	StopOnOverwrite(index uint64)
+	// AcceptsSlowHeartbeats reports whether one heartbeat in each IdleInterval is enough for this
+	// node. It must not block.
+	AcceptsSlowHeartbeats() bool
 }
 
 // Clients serves remote clients. *server.Clients implements it.
@@ -83,3 +86,4 @@ func (noNode) Synced(commit uint64) uint64   { return commit }
 
 func (noNode) ReportBrokenStream(raft.ServerID) {}
 func (noNode) StopOnOverwrite(uint64)           {}
+func (noNode) AcceptsSlowHeartbeats() bool      { return false }

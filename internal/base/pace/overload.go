@@ -175,3 +175,10 @@ func (c *Calls) End() {
 	defer c.mu.Unlock()
 	c.mu.running--
 }
+
+// InFlight returns how many calls have begun and not ended.
+func (c *Calls) InFlight() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.running
+}

@@ -160,7 +160,7 @@ type localMember interface {
 type memberAdapter struct{ *member.Node }
 
 func (p memberAdapter) isRunning() bool        { return p.Raft() != nil }
-func (p memberAdapter) lastContact() time.Time { return p.Raft().LastContact() }
+func (p memberAdapter) lastContact() time.Time { return p.LeaderHeard() }
 func (p memberAdapter) leader() raft.ServerID  { _, id := p.Raft().LeaderWithID(); return id }
 
 // New returns the Joiner of a node that has no disk and no network yet. Connect must be called

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/chubbygo/chubby/internal/base/fault"
@@ -118,8 +119,9 @@ func (n *Node) answerReadIndex(ctx context.Context, _ transport.PeerInfo, _ []by
 // that arrive meanwhile share the next one. Like a confirm round, a request serves only the callers
 // that arrived before it was sent.
 type indexReader struct {
-	node *Node
-	wake chan struct{} // cap 1: signalled when mu.next is set
+	node   *Node
+	wake   chan struct{} // cap 1: signalled when mu.next is set
+	asking atomic.Bool   // a request has had no response yet
 
 	mu struct {
 		sync.Mutex
@@ -172,12 +174,14 @@ func (r *indexReader) run() {
 		if q == nil {
 			continue
 		}
+		r.asking.Store(true)
 		for {
 			to := n.proposer.route()
 			sent := n.clock.Boot()
 			index, err := r.requestIndex(to)
 			if err == nil {
 				n.recordConfirmation(index, sent) // before done is closed, because a caller may call FastGet next
+				r.asking.Store(false)
 				q.index = index
 				close(q.done)
 				break

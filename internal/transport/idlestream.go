@@ -1,0 +1,133 @@
+package transport
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+)
+
+// Most streams between members carry nothing most of the time, and keepalives would be most of their
+// cost. So both ends omit them while nobody depends on the stream:
+//
+//   - The dialler sends keepalives while it waits for anything, and the acceptor responds to them.
+//     So a request on a dead connection fails after one stream timeout, as on any stream.
+//   - The dialler also sends them while heartbeats are missing, and once in each new term. So after
+//     a network fault all streams break together, and not one after the other when they are needed.
+//   - Otherwise it sends one in each idleCheckInterval, which keeps proxies and relays from closing
+//     the connection.
+//
+// An end omits keepalives only after both ends have offered that, so a member of an older release
+// gets all of them.
+
+const (
+	idleCheckInterval = 15 * time.Second
+	// idleStreamTimeout is how long the acceptor counts a stream without any data as idle.
+	idleStreamTimeout = idleCheckInterval + 5*time.Second
+)
+
+// idleState is what a stream needs to omit keepalives. Its times are ages of the stream.
+type idleState struct {
+	peerOffered  atomic.Bool  // the other end has sent wire.Alive.MayIdle
+	readLast     atomic.Bool  // data has arrived since the last write began
+	readingSince atomic.Int64 // when the reader began to wait for data; 0 while it is busy
+	excusedUntil atomic.Int64 // the other end owed no data up to this time
+
+	// Only the writer uses these.
+	offered bool   // this end has sent wire.Alive.MayIdle
+	term    uint64 // raft's term at the last keepalive
+}
+
+// keepAlive sends a keepalive frame if the other end needs one. The writer calls it in each
+// keepalive interval. wrote says whether it has written anything in that interval.
+func (s *Stream) keepAlive(wrote bool) {
+	i := &s.idle
+	needed := !wrote
+	if since := time.Duration(i.readingSince.Load()); i.offered && i.peerOffered.Load() && since != 0 {
+		quiet := s.age() - since
+		if s.isAccepted() {
+			if quiet < idleStreamTimeout && !s.carriesVoterHeartbeats() {
+				i.excusedUntil.Store(int64(s.age()))
+			}
+			needed = i.readLast.Load()
+		} else if late, ok := s.t.heartbeatDelay(s); ok && quiet < idleCheckInterval && s.expectsNothing() {
+			i.excusedUntil.Store(int64(s.age() - late))
+			needed = false
+		}
+	}
+	if !needed {
+		return
+	}
+	alive := wire.Alive{MayIdle: s.purpose == wire.Control || s.purpose == wire.Append || s.purpose == wire.RPC}
+	if s.sendAlive(alive) { // If the buffer is full, its frames show the other end that this one is alive.
+		i.offered, i.term = alive.MayIdle, s.t.highestTerm()
+	}
+}
+
+// sendAlive queues a keepalive frame, and reports whether there was room for it.
+func (s *Stream) sendAlive(a wire.Alive) bool {
+	_, sent, _ := s.trySend(nil, wire.TypeAlive, a.ID(), nil)
+	return sent
+}
+
+// receiveAlive records what a keepalive frame from the other end says.
+func (s *Stream) receiveAlive(a wire.Alive) {
+	if a.MayIdle {
+		s.idle.peerOffered.Store(true)
+	}
+	if a.SetsInterval {
+		s.heartbeatInterval.Store(int64(min(a.Interval, IdleInterval(s.t.cfg.Heartbeat))))
+	}
+}
+
+func (s *Stream) isAccepted() bool { return s.releaseSlot != nil }
+
+// expectsNothing reports whether the other end of a dialled stream has responded to everything, in
+// this term. It is not enough that no call waits, because callers give up before the stream does.
+func (s *Stream) expectsNothing() bool {
+	if !s.idle.readLast.Load() || s.idle.term != s.t.highestTerm() {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.mu.pending) == 0
+}
+
+// highestTerm returns the latest term that this node has led or seen in a request.
+func (t *Transport) highestTerm() uint64 { return max(t.ledTerm.Load(), t.highestTermSeen.Load()) }
+
+// heartbeatDelay returns how long ago heartbeats last showed that the network works: those to the
+// stream's peer if this node leads, or else those from the Raft leader. ok is false if they are
+// missing, or if responses are so slow that a keepalive might not be returned in time.
+func (t *Transport) heartbeatDelay(s *Stream) (late time.Duration, ok bool) {
+	if t.raft() == nil || t.cfg.Patience.Slowest() > s.timeout/4 {
+		return 0, false
+	}
+	if t.ledTerm.Load() != 0 {
+		_, late, ok = t.Matched(s.peer.Server)
+	} else {
+		late, ok = time.Since(t.LeaderHeard()), true
+	}
+	return late, ok && late < t.cfg.Heartbeat
+}
+
+// carriesVoterHeartbeats reports whether the end of this accepted stream would hasten an election.
+// The Raft leader never leaves such a stream idle.
+func (s *Stream) carriesVoterHeartbeats() bool {
+	r := s.t.raft()
+	if r == nil || s.purpose != wire.Control {
+		return false
+	}
+	_, leader := r.LeaderWithID()
+	return leader == s.peer.Server && s.t.isVoter()
+}
+
+// idleTimeLeft returns for how long the reader must still wait for data because the stream has been
+// idle. It is not positive if the stream has not been idle within its timeout.
+func (s *Stream) idleTimeLeft() time.Duration {
+	until := time.Duration(s.idle.excusedUntil.Load())
+	if until == 0 {
+		return 0
+	}
+	return until + s.timeout - s.age()
+}
