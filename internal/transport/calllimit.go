@@ -7,10 +7,10 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
-// ClientHandler answers the calls of one dialled client's stream.
+// ClientHandler responds to the calls of one remote client's stream.
 type ClientHandler interface {
-	// Call answers one call, in a goroutine of its own. It either returns an error or passes the
-	// answer to send, which returns when the stream has queued all of it. ctx ends when the client
+	// Call responds to one call, in a goroutine of its own. It either returns an error or passes the
+	// response to send, which returns when the stream has queued all of it. ctx ends when the client
 	// gives up or the stream fails.
 	Call(ctx context.Context, k wire.Kind, payload []byte, send func(context.Context, []byte) error) error
 	// Leave is called when the stream is gone and none of its calls runs any more.
@@ -27,28 +27,28 @@ type concurrentCallLimit struct {
 // callLimits holds a transport's limit for each class of calls.
 type callLimits struct {
 	node    concurrentCallLimit // calls between nodes that belong to no other class
-	forward concurrentCallLimit // commands that members forward; they may wait in the cell leader's queue
+	forward concurrentCallLimit // commands that members forward; they may wait in the Raft leader's queue
 	caching concurrentCallLimit // calls that members forward for caching clients; most are long polls
 	found   concurrentCallLimit // calls on Found streams, from nodes that may not belong to the cell
-	client  concurrentCallLimit // reads and writes of dialled clients
-	urgent  concurrentCallLimit // KeepAlives, releases and operators' calls from dialled clients
-	watch   concurrentCallLimit // long polls of dialled clients, for watches and caches
+	client  concurrentCallLimit // reads and writes of remote clients
+	urgent  concurrentCallLimit // KeepAlives, releases and operators' calls from remote clients
+	watch   concurrentCallLimit // long polls of remote clients, for watches and caches
 }
 
 const (
 	maxForwards       = 16384 // running forwarded calls of one member
 	maxAllForwards    = 1 << 16
 	maxFoundCalls     = 4    // running calls on one stream of purpose Found
-	maxClientCalls    = 1280 // running calls of one dialled client, per class
+	maxClientCalls    = 1280 // running calls of one remote client, per class
 	maxAllClientCalls = 16384
 	maxAllUrgentCalls = 8192
-	MaxClientWatches  = 16384 // running watches of one dialled client
+	MaxClientWatches  = 16384 // running watches of one remote client
 	maxAllWatches     = 1 << 20
 )
 
 // newCallLimits returns the limits of a transport. If clientSlots is above 0, it bounds the
-// ordinary calls of all dialled clients, and separately their urgent calls. The defaults are what
-// one process can bear.
+// ordinary calls of all remote clients, and separately their urgent calls. The defaults are what
+// one process can handle.
 func newCallLimits(clientSlots int) callLimits {
 	client, urgent := maxAllClientCalls, maxAllUrgentCalls
 	if clientSlots > 0 {
@@ -65,7 +65,7 @@ func newCallLimits(clientSlots int) callLimits {
 	}
 }
 
-// forClientCall returns the limit that applies to a dialled client's call of kind k.
+// forClientCall returns the limit that applies to a remote client's call of kind k.
 func (l *callLimits) forClientCall(k wire.Kind) *concurrentCallLimit {
 	switch k {
 	case wire.KindUrgent, wire.KindRenew, wire.KindContact, wire.KindAttach, wire.KindTrack, wire.KindEnd,
@@ -77,7 +77,7 @@ func (l *callLimits) forClientCall(k wire.Kind) *concurrentCallLimit {
 	return &l.client
 }
 
-// runningCalls holds the calls of one accepted stream that have not been answered yet.
+// runningCalls holds the calls of one accepted stream that have no response yet.
 type runningCalls struct {
 	mu      sync.Mutex
 	cancels map[uint64]context.CancelFunc // cancels each running call, by call id

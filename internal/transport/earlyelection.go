@@ -31,7 +31,7 @@ import (
 
 const earlyElectionPause = 10 * time.Minute
 
-// Crash describes a Raft leader whose process has ended, by this node's proof or another voter's.
+// Crash describes a Raft leader whose process has exited, by this node's proof or another voter's.
 type Crash struct {
 	Leader raft.ServerID
 	Heard  time.Time // when this node last heard that leader; raft forgets this time when it votes

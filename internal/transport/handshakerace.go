@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// HandshakeRace is a race between the connections on which one client waits for a handshake at several
-// members, of which one is enough. When one member answers, the client closes the connections that
-// have had no answer, which have cost their members almost nothing. A handshake that a member has
-// begun is finished.
+// HandshakeRace is a race between the connections on which one client waits for a handshake at
+// several members, of which one is enough. When one member responds, the client closes the
+// connections that have had no response, which have cost their members almost nothing. A handshake
+// that a member has begun is finished.
 type HandshakeRace struct {
 	mu         sync.Mutex
 	conns      map[*racingConn]struct{}
@@ -21,7 +21,7 @@ type HandshakeRace struct {
 var ErrLostRace = errors.New("a member has responded on another connection first")
 
 // racingConn is a connection in a HandshakeRace. Its first byte from the member closes the race's
-// unanswered connections.
+// connections that have had no response.
 type racingConn struct {
 	net.Conn
 	race     *HandshakeRace

@@ -15,7 +15,7 @@ import (
 //
 // If the leader died and only the demoted or removed member had that entry, no leader could be
 // elected. The member would have the longest log, so it would refuse its vote to the others, which
-// still need it. And raft does not let it stand itself.
+// still need it. And raft does not let it start an election itself.
 //
 // The delay blocks no commit, because the leader counts only the voters of its latest
 // configuration. An entry of an earlier term may be committed without this leader knowing it yet,

@@ -101,7 +101,7 @@ func (l *link) notifyWaiters() {
 	l.mu.changed = make(chan struct{})
 }
 
-// run dials a stream and reads its answers, and dials again while a caller waits for a stream.
+// run dials a stream and reads its responses, and dials again while a caller waits for a stream.
 func (l *link) run() {
 	for {
 		s := l.takeReplacement()
@@ -119,8 +119,7 @@ func (l *link) run() {
 			}
 		}
 		s.wg.Go(s.writeLoop)
-		// A snapshot stays on its relay: it would have to start again, and its stream ends with it
-		// anyway.
+		// A snapshot stays on its relay: it would have to restart, and its stream ends with it anyway.
 		if s.relayedBy != "" && s.purpose != wire.Snapshot {
 			s.wg.Go(func() { l.replaceWithDirect(s) })
 		}

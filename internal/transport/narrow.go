@@ -10,8 +10,8 @@ import (
 )
 
 // A route may pass small packets and lose large ones, as a tunnel does whose MTU is smaller than
-// both ends believe. Such a route is called narrow here. A leader's heartbeats then arrive and are
-// answered, but its entries never arrive.
+// both ends believe. Such a route is called narrow here. A leader's heartbeats then arrive and get
+// responses, but its entries never arrive.
 
 // workingStreamTimeouts is the age, in stream timeouts, that a stream reaches only if data gets
 // through. A side that receives nothing ends the stream after one timeout.
@@ -95,8 +95,8 @@ func (p *peer) markNarrow(relayed bool) {
 	case relayed:
 		l.err, l.avoidUntil = nil, time.Time{}
 	case p.t.ledTerm.Load() != 0 && now.Sub(p.mu.progress.lastContact) > p.t.streamTimeout:
-		// The peer does not answer heartbeats either, so it is busy or gone, and the route is not
-		// to blame.
+		// The peer does not respond to heartbeats either, so it is busy or gone, and the route is not to
+		// blame.
 	default:
 		l.err, l.failedAt, l.avoidUntil = errLargePacketsLost, now, now.Add(narrowRetryDelay)
 	}
@@ -105,9 +105,9 @@ func (p *peer) markNarrow(relayed bool) {
 // errResting means that this node gave up leadership a moment ago, and does not try to lead yet.
 var errResting = errors.New("leadership was given up")
 
-// Blocked returns for how long a server has answered heartbeats while no part of the entries or the
-// snapshot for it has arrived. It returns 0 as long as any data gets through, however slow the
-// server's line or disk is.
+// Blocked returns for how long a server has responded to heartbeats while no part of the entries or
+// the snapshot for it has arrived. It returns 0 as long as any data gets through, however slow the
+// server's connection or disk is.
 func (t *Transport) Blocked(id raft.ServerID) time.Duration {
 	t.mu.Lock()
 	p := t.mu.peers[id]

@@ -40,7 +40,7 @@ const (
 
 // directRoute is what this node knows about its direct route to a peer.
 type directRoute struct {
-	err        error     // why the last direct dial got no answer; nil if it got one
+	err        error     // why the last direct dial got no response; nil if it got one
 	failedAt   time.Time // when the direct route last failed
 	avoidUntil time.Time // a route that loses large packets is avoided until this time
 	// When the peer's process was last seen to run while handshakes stalled.
@@ -52,7 +52,7 @@ type directRoute struct {
 
 var errRelayNotNeeded = errors.New("the line is back, so no relay is needed")
 
-// markUnreachable records that the peer did not answer when it was dialled directly.
+// markUnreachable records that the peer did not respond when it was dialled directly.
 func (p *peer) markUnreachable(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -218,7 +218,7 @@ func (t *Transport) connectThrough(ctx context.Context, by, to raft.ServerID) (n
 
 // replaceWithDirect replaces a relayed stream when the direct route works again. The new stream is
 // open before the old one ends, so that neither side takes the other for gone. Calls in flight get
-// no answer and are repeated.
+// no response and are repeated.
 func (l *link) replaceWithDirect(s *Stream) {
 	l.p.mu.Lock()
 	pause := time.Until(l.p.mu.route.avoidUntil)
@@ -259,7 +259,7 @@ func (l *link) takeReplacement() *Stream {
 	return s
 }
 
-// findAddr returns an address at which the peer answers.
+// findAddr returns an address at which the peer responds.
 func (p *peer) findAddr(ctx context.Context) (string, error) {
 	err := fmt.Errorf("no address of %s is known", p.id)
 	for _, addr := range p.addrs() {
@@ -300,8 +300,8 @@ func (s *Stream) serveRelay() error {
 	return s.copyRelayed(s.conn, s.relayTarget)
 }
 
-// copyRelayed copies bytes one way. It returns when a connection fails, or is silent for longer
-// than any stream may be.
+// copyRelayed copies bytes one way. It returns when a connection fails, or is idle for longer than
+// any stream may be.
 func (s *Stream) copyRelayed(from, to net.Conn) error {
 	b := make([]byte, readBufferBytes)
 	for {

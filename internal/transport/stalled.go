@@ -10,8 +10,8 @@ import (
 )
 
 // A route that loses large packets also loses TLS handshakes, so a member that was restarted behind
-// it never answers. A frozen process looks the same: its kernel accepts connections, and no
-// handshake ends. But only a running process closes a silent connection after helloTimeout, and the
+// it never responds. A frozen process looks the same: its kernel accepts connections, and no
+// handshake ends. But only a running process closes an idle connection after helloTimeout, and the
 // packet that closes a connection is small.
 
 // stalledHandshakeError is the error of a connection that was accepted, but whose handshake never
@@ -50,8 +50,8 @@ func (t *Transport) RunsUnreached(id raft.ServerID) bool {
 	return runs
 }
 
-// closesSilentConn reports whether the process at addr closes a silent connection after as long as
-// a node would. A proxy without a node behind it closes the connection sooner.
+// closesSilentConn reports whether the process at addr closes an idle connection after as long as a
+// node would. A proxy without a node behind it closes the connection sooner.
 func (t *Transport) closesSilentConn(ctx context.Context, addr string) bool {
 	conn, err := t.connect(ctx, addr)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// AskLeader sends a membership call to the cell leader and returns the answer. It retries if the
+// AskLeader sends a membership call to the Raft leader and returns the response. It retries if the
 // leader changes. If the error does not match ErrUncertain, the call was certainly not done.
 func (n *Node) AskLeader(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
 	offered := false
@@ -65,7 +65,7 @@ func (n *Node) AskLeader(ctx context.Context, q *wire.MemberCall) (*wire.MemberA
 			}
 		case r.term == nil && errors.Is(err, transport.ErrNotSent): // the call did not reach the leader
 		case r.term == nil && !errors.As(err, &remote):
-			offered = true // the stream broke, or the leader did not answer in time
+			offered = true // the stream broke, or the leader did not respond in time
 		case offered && errors.Is(err, fault.ErrConflict) && ctx.Err() == nil:
 			// The change that is under way may be an earlier attempt of this call.
 		case ctx.Err() != nil:
@@ -78,7 +78,7 @@ func (n *Node) AskLeader(ctx context.Context, q *wire.MemberCall) (*wire.MemberA
 	}
 }
 
-// AskOnce sends a membership call to the present cell leader, and does not retry.
+// AskOnce sends a membership call to the present Raft leader, and does not retry.
 func (n *Node) AskOnce(ctx context.Context, q *wire.MemberCall) (*wire.MemberAnswer, error) {
 	return n.askLeaderOnce(ctx, n.proposer.route(), q)
 }
@@ -161,7 +161,7 @@ func (n *Node) serveAsLeader(ctx context.Context, q *wire.MemberCall) (*wire.Mem
 }
 
 // answerAsk serves a node that asks to join, or asks whether it is still a member. A node may ask
-// only about itself. The call is passed on to the cell leader, without retries.
+// only about itself. The call is passed on to the Raft leader, without retries.
 func (n *Node) answerAsk(ctx context.Context, from transport.PeerInfo, b []byte) ([]byte, error) {
 	q, err := wire.KindAsk.ParseMemberCall(b)
 	switch {
@@ -185,7 +185,7 @@ func (n *Node) answerAsk(ctx context.Context, from transport.PeerInfo, b []byte)
 	return wire.KindAsk.AppendMemberAnswer(nil, a), nil
 }
 
-// answerSetBack handles a cell leader's report that this node's disk lacks entries that the node
+// answerSetBack handles a Raft leader's report that this node's disk lacks entries that the node
 // has acknowledged. The node stops, and its directory cannot be opened again. Package transport has
 // the argument.
 func (n *Node) answerSetBack(_ context.Context, from transport.PeerInfo, told []byte) ([]byte, error) {

@@ -19,7 +19,7 @@ const (
 	// the first only if at least manyCommands wait, or if there are at most fewCommands in all.
 	// With so few commands, batching saves little, and the handover of a lock must not wait for the
 	// last holder's next call. After an entry, the leader waits a moment for the next commands of
-	// the callers that it has just answered; see lingerForCallers.
+	// the callers that it has just responded to; see lingerForCallers.
 	manyCommands      = 256
 	fewCommands       = 5                      // counts commands in flight and in the queue
 	lingerCommandsMin = 3                      // the leader does not linger after a smaller entry
@@ -42,7 +42,7 @@ type batch struct {
 	taken        int   // commands taken from the queue; the term may refuse some of them
 	commands     int   // taken commands, without those that were set aside for caches
 	bytes        int64 // size of the taken commands, without those set aside for caches
-	queuedBehind int   // length of the queue just before the batch's callers were answered
+	queuedBehind int   // length of the queue just before the batch's callers got their responses
 	uncounted    bool  // the batch no longer counts toward the proposer's limits
 	entry        leadership.Entry
 
@@ -52,8 +52,8 @@ type batch struct {
 }
 
 // lingerForCallers delays the next entry until as many new commands are queued as b has just
-// answered. It waits at most half of the time that b took. If many callers each wait for their
-// answer, as in most services, an entry then carries nearly all of them instead of half, for the
+// responded to. It waits at most half of the time that b took. If many callers each wait for their
+// response, as in most services, an entry then carries nearly all of them instead of half, for the
 // same number of flushes. A lone caller never waits. The caller holds p.mu.
 func (p *proposer) lingerForCallers(b *batch, took time.Duration) {
 	wait := min(took/2, lingerMax)
@@ -116,9 +116,9 @@ func (p *proposer) takeBatch() (*batch, route, bool) {
 			continue
 		}
 		if !yielded {
-			// Callers that were answered together send their next commands together. The first of
-			// them wakes this goroutine. Without a yield it would run before the other callers, and
-			// send a batch of one command.
+			// Callers that got their responses together send their next commands together. The first of them
+			// wakes this goroutine. Without a yield it would run before the other callers, and send a batch
+			// of one command.
 			p.mu.workerAwake = true
 			p.mu.Unlock()
 			runtime.Gosched()

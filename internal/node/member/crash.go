@@ -20,17 +20,17 @@ import (
 )
 
 const (
-	// crashCallsMax bounds the crash reports that are in flight to the cell leader. If a machine's
+	// crashCallsMax bounds the crash reports that are in flight to the Raft leader. If a machine's
 	// thousand clients are killed together, reads on the same stream must still get through.
 	crashCallsMax = 64
 
-	crashPauseMax = time.Second // the longest pause between two reports to one cell leader
+	crashPauseMax = time.Second // the longest pause between two reports to one Raft leader
 	removeTimeout = time.Minute // after this time the removal of a crashed member is left to AutoReplace
 
 	// ownNonceTag begins the nonce of each session that a node with ReleaseOnCrash opens for
-	// itself. Node and principal would not distinguish these sessions from the sessions of a
-	// dialled client that uses the node's certificate. The nonces of all other sessions are random.
-	// It is stored: do not change it.
+	// itself. Node and principal would not distinguish these sessions from the sessions of a remote
+	// client that uses the node's certificate. The nonces of all other sessions are random. It is
+	// stored: do not change it.
 	ownNonceTag = "\x00release"
 )
 
@@ -66,8 +66,9 @@ func (n *Node) OtherVoters(context.Context) []lifeline.Member {
 	return members
 }
 
-// ReportCrash has the cell leader end the sessions of a process that is proved to have ended. It
-// tries until they have ended or ctx ends, because the process may have been the cell leader.
+// ReportCrash has the Raft leader end the sessions of a process that is proved to have exited. It
+// tries until the sessions have ended or ctx ends, because the process may have been the Raft
+// leader.
 func (n *Node) ReportCrash(ctx context.Context, crash wire.Crash) error {
 	if len(crash.Sessions) == 0 {
 		return nil
@@ -121,7 +122,7 @@ func (n *Node) sendCrashReport(ctx context.Context, to route, crash wire.Crash) 
 	return err
 }
 
-// WatchLeaderRelease has a goroutine tell report, for each cell leader, whether that leader has an
+// WatchLeaderRelease has a goroutine tell report, for each Raft leader, whether that leader has an
 // older release, which ignores crash reports. Only the first call has an effect. The goroutine ends
 // with the node.
 func (n *Node) WatchLeaderRelease(report func(older bool)) {
@@ -130,7 +131,7 @@ func (n *Node) WatchLeaderRelease(report func(older bool)) {
 	})
 }
 
-// probeLeaders sends each new cell leader a crash report without sessions, until ctx ends. Feature
+// probeLeaders sends each new Raft leader a crash report without sessions, until ctx ends. Feature
 // levels cannot tell whether a release knows these reports, because they need no new command.
 func (n *Node) probeLeaders(ctx context.Context, report func(older bool)) {
 	for ctx.Err() == nil {
@@ -151,7 +152,7 @@ func (n *Node) probeLeaders(ctx context.Context, report func(older bool)) {
 	}
 }
 
-// answerCrash is the cell leader's side of ReportCrash.
+// answerCrash is the Raft leader's side of ReportCrash.
 func (n *Node) answerCrash(ctx context.Context, from transport.PeerInfo, question []byte) ([]byte, error) {
 	if err := n.checkMember(from); err != nil {
 		return nil, err

@@ -22,9 +22,9 @@ const (
 	refusalDelay = 5 * time.Second
 )
 
-// diskSpace watches the free space on the disk of a node's directory. A cell leader with too little
+// diskSpace watches the free space on the disk of a node's directory. A Raft leader with too little
 // refuses commands, and hands over to a voter that has room. Voters report their room in their
-// answers to confirm rounds.
+// responses to confirm rounds.
 type diskSpace struct {
 	node          *Node
 	free          func() (int64, error) // returns the free bytes; nil if the node has no disk
@@ -54,7 +54,7 @@ func (s *diskSpace) RecordRefusal() { s.refused.Store(true) }
 // or -1 if that is not known.
 func (n *Node) DiskFree() int64 { return n.space.lastFreeBytes.Load() }
 
-// Refusals returns the kinds of calls that this node refuses as the cell leader, or would refuse if
+// Refusals returns the kinds of calls that this node refuses as the Raft leader, or would refuse if
 // it were the leader.
 func (n *Node) Refusals() []leadership.Refusal {
 	s, root, now := n.space, n.root.Load(), int64(n.clock.Mono())

@@ -16,7 +16,7 @@ import (
 //
 //	proposer.fillFrame          takes a batch; urgent commands travel in frames of their own
 //	  proposer.forwardFrame     sends it; a slow frame makes room for the next one
-//	    Node.answerForward      on the leader: queues the commands, and answers when all are decided
+//	    Node.answerForward      on the leader: queues the commands, and responds when all are decided
 //	      proposer.refuseBlocked  refuses commands that wait for a client's cache or a full log
 //	  proposer.forwardAlone     sends each refused command again, in a frame of its own
 
@@ -74,9 +74,9 @@ func (p *proposer) forwardAlone(x *proposal) bool {
 	return true
 }
 
-// forwardBatch sends a batch to the cell leader in one frame, and completes each proposal with the
-// leader's answer. If the frame certainly did not arrive, its commands are refused. If it may have
-// arrived and has no answer, their outcome is unknown.
+// forwardBatch sends a batch to the Raft leader in one frame, and completes each proposal with the
+// leader's response. If the frame certainly did not arrive, its commands are refused. If it may
+// have arrived and has no response, their outcome is unknown.
 func (p *proposer) forwardBatch(b *batch, r route) {
 	frame := make([]byte, 0, int(b.bytes)+6*len(b.proposals))
 	for _, x := range b.proposals {
@@ -115,14 +115,14 @@ func (p *proposer) forwardBatch(b *batch, r route) {
 	}
 	for _, x := range refused {
 		// A node that does not lead refuses all commands. The leader refuses only those that would
-		// delay the answers to the others.
+		// delay the responses to the others.
 		x.sendAlone = len(refused) < len(b.proposals)
 		x.complete(wire.Refused, nil)
 	}
 }
 
 // answerForward handles a forwarded frame on the leader. It puts the commands into the leader's own
-// queue, and answers when all of them are decided. Commands that would delay the answer to the
+// queue, and responds when all of them are decided. Commands that would delay the response to the
 // others are refused, and the follower sends them again.
 func (n *Node) answerForward(ctx context.Context, _ transport.PeerInfo, frame []byte) ([]byte, error) {
 	count := 0
@@ -157,7 +157,7 @@ func (n *Node) answerForward(ctx context.Context, _ transport.PeerInfo, frame []
 		return answer, nil
 	}
 	if err := n.awaitFrame(ctx, g); err != nil {
-		return nil, err // nobody waits for the answer any more
+		return nil, err // nobody waits for the response any more
 	}
 	answer := make([]byte, 0, 48*len(props))
 	for i := range props {
@@ -225,10 +225,10 @@ func (p *proposer) refuseBlocked(g *forwardedFrame) {
 	}
 }
 
-// answerOverhead is an upper bound for the bytes that a frame has in addition to the answer.
+// answerOverhead is an upper bound for the bytes that a frame has in addition to the response.
 const answerOverhead = 64
 
-// refuseLeaderCommands refuses forwarded commands that only the cell leader may propose, and
+// refuseLeaderCommands refuses forwarded commands that only the Raft leader may propose, and
 // returns the others. An honest node forwards such a command if it has just lost the leadership.
 // The present leader makes its own decisions.
 func refuseLeaderCommands(props []proposal) []*proposal {

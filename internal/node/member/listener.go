@@ -13,18 +13,17 @@ import (
 // The member calls it from the state machine and from the path of every write. So its methods must
 // be safe for concurrent use, wait for nothing, and call no user code.
 type Listener interface {
-	// LeaderChanged is called when the cell leader may have changed.
+	// LeaderChanged is called when the Raft leader may have changed.
 	LeaderChanged(Leader)
 	// Applied is called for each batch of entries with events, when the new state is readable.
 	Applied(Batch)
-	// Wrote is called on the cell leader for each entry with commands that the leader has
-	// committed.
+	// Wrote is called on the Raft leader for each entry with commands that the leader has committed.
 	Wrote(commands int, took time.Duration)
 	// Failed is called with the error of each command that failed on its way into the log.
 	Failed(error)
 }
 
-// Leader is the cell leader, as far as this node knows.
+// Leader is the Raft leader, as far as this node knows.
 type Leader struct {
 	Server raft.ServerID // "" = none is known
 	Self   bool          // this node is the leader

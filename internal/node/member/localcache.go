@@ -14,9 +14,9 @@ import (
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// localCache answers repeated reads of this node's own callers from memory, while another node
-// leads the cell. It has only entries that the leader has registered for this node, and only while
-// the leader's cache lease lasts; see internal/protocol/cache.
+// localCache serves repeated reads of this node's own callers from memory, while another node leads
+// the cell. It has only entries that the leader has registered for this node, and only while the
+// leader's cache lease lasts; see internal/protocol/cache.
 //
 //	localCache.readEntry  returns a cached entry; the first read of an entry goes to Node.Read
 //	  Cache.Fill          at the second read, has the leader register the entry
@@ -47,8 +47,8 @@ func newLocalCache(n *Node, maxBytes int64) *localCache {
 	return l
 }
 
-// isCacheable reports whether the localCache may have the answer to q: q reads one entry, for this
-// node's own callers.
+// isCacheable reports whether the localCache may have the response to q: q reads one entry, for
+// this node's own callers.
 func (n *Node) isCacheable(q *wire.Query) bool {
 	return n.localCache != nil && q.Kind == wire.QueryEntry && q.Principal == n.opts.ID && q.Sequencer == (fence.Sequencer{})
 }
@@ -127,7 +127,7 @@ func (w cacheLeader) Ask(ctx context.Context, k wire.Kind, c wire.CacheCall) (a 
 	return a, nil
 }
 
-// localCacheHandler returns the cell leader's handler for one kind of call of cacheLeader.Ask.
+// localCacheHandler returns the Raft leader's handler for one kind of call of cacheLeader.Ask.
 func (n *Node) localCacheHandler(k wire.Kind) func(context.Context, transport.PeerInfo, []byte) ([]byte, error) {
 	return func(ctx context.Context, from transport.PeerInfo, question []byte) ([]byte, error) {
 		term, c, err := parseLeaderCall(n, question, wire.ParseCacheCall)

@@ -82,7 +82,7 @@ func WarnOfMissingRaftFields(log *slog.Logger) {
 }
 
 // setLeaderLease changes how long raft leads without hearing from a quorum. It does what
-// raft.ReloadConfig does: raft reads this setting anew at each use, but cannot reload it.
+// raft.ReloadConfig does: raft reads this setting again at each use, but cannot reload it.
 //
 // Raft's API offers no alternative. A lease that is always long requires a long heartbeat timeout,
 // and so a slow failover. A transport that acknowledges late heartbeats by itself is as starved as
@@ -104,11 +104,11 @@ func setLeaderLease(r *raft.Raft, d time.Duration) {
 
 // AwaitFuture waits for one of raft's futures, but no longer than raft runs.
 //
-// raft forgets futures when it is shut down: nobody answers an entry that is between raft's main
-// goroutine and its FSM goroutine. For some futures raft sets the field ShutdownCh, and they return
-// ErrRaftShutdown when that channel is closed. AwaitFuture sets the field for all futures, to a
-// channel that is closed when raft has ended. TestForgottenFutures fails if a version of raft has
-// no such field.
+// raft forgets futures when it is shut down: nobody responds to an entry that is between raft's
+// main goroutine and its FSM goroutine. For some futures raft sets the field ShutdownCh, and they
+// return ErrRaftShutdown when that channel is closed. AwaitFuture sets the field for all futures,
+// to a channel that is closed when raft has ended. TestForgottenFutures fails if a version of raft
+// has no such field.
 func (n *Node) AwaitFuture(f raft.Future) error {
 	if index := findShutdownCh(reflect.TypeOf(f)); index != nil {
 		if c := reflect.ValueOf(f).Elem().FieldByIndex(index); c.CanSet() {

@@ -21,7 +21,7 @@ import (
 // snapshot that raft would keep only those; see trailingFloor. The entries that a member needs
 // after it was sent a snapshot stay too; see Node.entriesToRetain.
 //
-// Third, no executed entry is overwritten; see Node.Overwritten.
+// Third, no executed entry is overwritten; see Node.StopOnOverwrite.
 type raftLog struct {
 	raft.LogStore
 	snapshotEnd func() (index, term uint64) // returns the last entry of the newest snapshot
@@ -45,8 +45,8 @@ func (n *Node) lastExecutedIndex() uint64 {
 	return 0
 }
 
-// StopOnOverwrite stops the node for good, because the cell leader lacks an entry that the node has
-// executed. The node's state is not the cell's any more, and its locks may have other holders.
+// StopOnOverwrite stops the node permanently, because the Raft leader lacks an entry that the node
+// has executed. The node's state is not the cell's any more, and its locks may have other holders.
 // Its directory keeps the entry, for Recover.
 func (n *Node) StopOnOverwrite(index uint64) {
 	why := fmt.Sprintf("the cell has lost log entry %d, which this node has executed: "+

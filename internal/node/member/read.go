@@ -20,7 +20,7 @@ import (
 // The way of a linearizable read:
 //
 //	Node.Read                     runs in the caller's goroutine
-//	  Term.ReadIndex              on the cell leader: notes the commit index, joins a confirm round
+//	  Term.ReadIndex              on the Raft leader: notes the commit index, joins a confirm round
 //	  indexReader.awaitReadIndex  on a follower: shares one request to the leader with other callers
 //	  Node.AwaitIndex             waits until this node has applied that index, and takes the state
 //
@@ -83,9 +83,9 @@ func (n *Node) Ready(ctx context.Context) error {
 	return err
 }
 
-// behindError means that the cell leader returned a read index in time, but this node had not
-// applied the log that far. It matches ErrNoQuorum, because programs look for that when a read is
-// not answered. Its text does not mention a quorum, because nothing is wrong with the cell.
+// behindError means that the Raft leader returned a read index in time, but this node had not
+// applied the log that far. It matches ErrNoQuorum, because programs look for that when a read gets
+// no response. Its text does not mention a quorum, because nothing is wrong with the cell.
 type behindError struct {
 	has, needs uint64 // the applied index, and the read index
 	why        string // what the node is known to lack, or ""
@@ -115,7 +115,7 @@ func (n *Node) answerReadIndex(ctx context.Context, _ transport.PeerInfo, _ []by
 	return binary.LittleEndian.AppendUint64(nil, index), nil
 }
 
-// indexReader asks the cell leader for read indexes. It has one request in flight, and all callers
+// indexReader asks the Raft leader for read indexes. It has one request in flight, and all callers
 // that arrive meanwhile share the next one. Like a confirm round, a request serves only the callers
 // that arrived before it was sent.
 type indexReader struct {
@@ -137,7 +137,7 @@ type indexRequest struct {
 
 func newIndexReader(n *Node) *indexReader { return &indexReader{node: n, wake: make(chan struct{}, 1)} }
 
-// awaitReadIndex returns the answer to a request that is sent after the call began.
+// awaitReadIndex returns the response to a request that is sent after the call began.
 func (r *indexReader) awaitReadIndex(ctx context.Context) (uint64, error) {
 	r.mu.Lock()
 	q := r.mu.next
@@ -157,8 +157,8 @@ func (r *indexReader) awaitReadIndex(ctx context.Context) (uint64, error) {
 	}
 }
 
-// run sends the requests until the node stops. It repeats each request until some leader answers
-// it.
+// run sends the requests until the node stops. It repeats each request until some leader responds
+// to it.
 func (r *indexReader) run() {
 	n := r.node
 	for {

@@ -55,9 +55,9 @@ func (n *Node) ApprovalWaits() error {
 // ClaimApproval reports whether the caller may stop a voter now. If not, it pauses before it
 // returns, and returns an error if ctx ends meanwhile.
 //
-// Until it has succeeded once, ClaimApproval asks the Raft leader anew. The caller may have started
-// several members, and stopped other voters since this member was approved in the background. An
-// approved member that has been elected Raft leader is no longer new.
+// Until it has succeeded once, ClaimApproval asks the Raft leader again. The caller may have
+// started several members, and stopped other voters since this member was approved in the
+// background. An approved member that has been elected Raft leader is no longer new.
 func (n *Node) ClaimApproval(ctx context.Context) (bool, error) {
 	a := &n.approval
 	if !a.unclaimed.Load() || !a.missing.Load() && n.Leads() || n.requestApproval(ctx) {

@@ -7,7 +7,7 @@ import (
 )
 
 // recentReads decides which entries localCache keeps: those that are read a second time and have
-// not changed in between. A kept entry is registered at the cell leader, and a write to it has to
+// not changed in between. A kept entry is registered at the Raft leader, and a write to it has to
 // wait until it is dropped. So a caller that reads everything once costs writers nothing, and
 // neither does an entry that changes as often as it is read.
 type recentReads struct {

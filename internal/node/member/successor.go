@@ -44,7 +44,7 @@ func (n *Node) FindSuccessor(ctx context.Context) (successor raft.ServerID) {
 	return successor
 }
 
-// probeMember asks a member about itself. It returns the zero value if the member does not answer.
+// probeMember asks a member about itself. It returns the zero value if the member does not respond.
 func (n *Node) probeMember(ctx context.Context, s raft.Server) leadership.FoundAnswer {
 	who, b, err := n.transport.CallAddr(ctx, string(s.Address), wire.KindFound, nil)
 	if err != nil || who.Server != s.ID {
