@@ -81,7 +81,8 @@ func runTests(dir string) error {
 // runGoTest runs go test in dir, and returns the outcomes by package. If only is nil, all tests
 // run.
 func runGoTest(dir, packages string, only []string) (map[string]*outcome, error) {
-	args := []string{"test", "-json", "-short", "-count=1", "-vet=off", "-trimpath", "-ldflags=-s"}
+	// Do not add -trimpath: it would compile chubby and the standard library a second time.
+	args := []string{"test", "-json", "-short", "-count=1", "-vet=off", "-ldflags=-s"}
 	if only != nil {
 		args = append(args, "-run", "^("+strings.Join(only, "|")+")$")
 	}
