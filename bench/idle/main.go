@@ -29,7 +29,7 @@ const (
 var (
 	sizes     = flag.String("replicas", "3,7,30", "the sizes of the cells, separated by commas")
 	settle    = flag.Duration("settle", 12*time.Second, "how long to wait after all replicas are ready")
-	length    = flag.Duration("for", 24*time.Second, "how long to measure each cell")
+	length    = flag.Duration("for", 30*time.Second, "how long to measure each cell; some traffic comes only every 30 s")
 	asRouter  = flag.Int("router", 0, "for the program itself: measure a cell of this size")
 	asProbe   = flag.Bool("probe", false, "for the program itself: only try to build a network")
 	asReplica = flag.Bool("replica", false, "for the program itself: be a replica")
