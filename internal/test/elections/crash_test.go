@@ -16,7 +16,8 @@ func TestStandbySucceedsLeaderThatCrashedAndRestarted(t *testing.T) {
 	run(t, "", 1, withDir, func(s *stage) {
 		s.supervise("crashing", 10*time.Second, 0, false, ordered(1))
 		s.on(0, healthy, ordered(0))
-		s.begin()
+		time.Sleep(6 * time.Second) // with -table, begin would wait until after the crash
+		s.since = time.Now()
 		time.Sleep(20 * time.Second)
 		if r := s.measure(""); r.moves != 1 {
 			s.Errorf("%d leaders have followed, want 1", r.moves)
@@ -34,7 +35,8 @@ func TestStandbyTakesOverIfLeaderRestartsDuringLockDelay(t *testing.T) {
 		delay := chubby.LockDelay(10 * time.Second)
 		s.supervise("crashing", 10*time.Second, 0, true, ordered(1, delay))
 		s.on(0, healthy, ordered(0, delay))
-		s.begin()
+		time.Sleep(6 * time.Second) // with -table, begin would wait until after the crash
+		s.since = time.Now()
 		time.Sleep(9500 * time.Millisecond)
 		if list, others, err := s.Cell.Leader().Candidates(s.Context(), path); err != nil || len(list) != 2 || others != 0 {
 			s.Errorf("during the lock-delay the candidates are %v and %d others, %v; want two with a priority", list, others, err)
