@@ -19,7 +19,7 @@ import (
 // for read leases as usual. The rules here only keep an early election from doing harm:
 //
 //   - A pre-vote changes nothing in raft. If it fails, the timeout decides as it does without a
-//     proof.
+//     proof. A witness gives its real vote for a pre-vote, by the same rules as after a timeout.
 //   - A voter supports one early candidate at a time. A candidate supports itself, and gives up if
 //     it moves its support to another. So only one candidate gets a quorum, and the real votes do
 //     not split, which would cost a whole election timeout. Voters of older releases support every

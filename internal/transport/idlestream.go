@@ -1,6 +1,8 @@
 package transport
 
 import (
+	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -16,13 +18,17 @@ import (
 //     a network fault all streams break together, and not one after the other when they are needed.
 //   - Otherwise it sends one in each idleCheckInterval, which keeps proxies and relays from closing
 //     the connection.
+//   - Heartbeats say nothing about the route between two followers, and a dead stream there would
+//     delay the next failover. So a control stream between voters is checked in each stream timeout,
+//     and the other streams are closed.
 //
 // An end omits keepalives only after both ends have offered that, so a member of an older release
 // gets all of them.
 
 const (
 	idleCheckInterval = 15 * time.Second
-	// idleStreamTimeout is how long the acceptor counts a stream without any data as idle.
+	// idleStreamTimeout is how long the acceptor counts a stream without any data as idle, beyond
+	// the stream timeout.
 	idleStreamTimeout = idleCheckInterval + 5*time.Second
 )
 
@@ -46,13 +52,13 @@ func (s *Stream) keepAlive(wrote bool) {
 	if since := time.Duration(i.readingSince.Load()); i.offered && i.peerOffered.Load() && since != 0 {
 		quiet := s.age() - since
 		if s.isAccepted() {
-			if quiet < idleStreamTimeout && !s.carriesVoterHeartbeats() {
+			if quiet < idleStreamTimeout+s.timeout && !s.carriesVoterHeartbeats() {
 				i.excusedUntil.Store(int64(s.age()))
 			}
 			needed = i.readLast.Load()
-		} else if late, ok := s.t.heartbeatDelay(s); ok && quiet < idleCheckInterval && s.expectsNothing() {
+		} else if late, ok := s.t.heartbeatDelay(s); ok && s.expectsNothing() {
 			i.excusedUntil.Store(int64(s.age() - late))
-			needed = false
+			needed = quiet >= s.timeout && s.checkIdleStream(quiet)
 		}
 	}
 	if !needed {
@@ -62,6 +68,22 @@ func (s *Stream) keepAlive(wrote bool) {
 	if s.sendAlive(alive) { // If the buffer is full, its frames show the other end that this one is alive.
 		i.offered, i.term = alive.MayIdle, s.t.highestTerm()
 	}
+}
+
+var errUnusedStream = errors.New("the stream was no longer used")
+
+// checkIdleStream decides about a dialled stream that has been idle for quiet, which is at least its
+// timeout. It closes the stream if it is not needed, and reports whether a keepalive is due.
+func (s *Stream) checkIdleStream(quiet time.Duration) (due bool) {
+	t := s.t
+	switch _, leader := t.raft().LeaderWithID(); {
+	case leader == t.Server() || leader == s.peer.Server:
+		return quiet >= idleCheckInterval
+	case leader == "", s.purpose == wire.Control && t.isVoter() && slices.Contains(t.otherVoters(), s.peer.Server):
+		return true
+	}
+	s.Fail(errUnusedStream)
+	return false
 }
 
 // sendAlive queues a keepalive frame, and reports whether there was room for it.
@@ -98,9 +120,10 @@ func (t *Transport) highestTerm() uint64 { return max(t.ledTerm.Load(), t.highes
 
 // heartbeatDelay returns how long ago heartbeats last showed that the network works: those to the
 // stream's peer if this node leads, or else those from the Raft leader. ok is false if they are
-// missing, or if responses are so slow that a keepalive might not be returned in time.
+// missing, if responses are so slow that a keepalive might not be returned in time, or if a short
+// lease depends on this node.
 func (t *Transport) heartbeatDelay(s *Stream) (late time.Duration, ok bool) {
-	if t.raft() == nil || t.cfg.Patience.Slowest() > s.timeout/4 {
+	if t.raft() == nil || t.cfg.Patience.Slowest() > s.timeout/8 || t.cfg.Member.HasShortLease() {
 		return 0, false
 	}
 	if t.ledTerm.Load() != 0 {
@@ -129,5 +152,6 @@ func (s *Stream) idleTimeLeft() time.Duration {
 	if until == 0 {
 		return 0
 	}
-	return until + s.timeout - s.age()
+	// The last keepalive would have come about one interval before that.
+	return until + s.timeout - s.timeout/keepalivesPerTimeout - s.age()
 }

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -191,7 +192,9 @@ func (l *link) recordClose(s *Stream, lived time.Duration) bool {
 	defer l.mu.Unlock()
 	l.mu.stream = nil
 	l.recordStreamEnd(s, lived)
-	l.mu.err = s.Reason()
+	if err := s.Reason(); !errors.Is(err, errUnusedStream) {
+		l.mu.err = err
+	}
 	if lived > l.t.streamTimeout || l.purpose == wire.Snapshot {
 		l.mu.backoff = 0 // a snapshot stream closes after each snapshot, which is no failure
 	} else {

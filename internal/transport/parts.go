@@ -48,6 +48,9 @@ type Member interface {
 	// AcceptsSlowHeartbeats reports whether one heartbeat in each IdleInterval is enough for this
 	// node. It must not block.
 	AcceptsSlowHeartbeats() bool
+	// HasShortLease reports whether a session needs this node to notice a broken stream as early as
+	// possible. It must not block.
+	HasShortLease() bool
 }
 
 // Clients serves remote clients. *server.Clients implements it.
@@ -87,3 +90,4 @@ func (noNode) Synced(commit uint64) uint64   { return commit }
 func (noNode) ReportBrokenStream(raft.ServerID) {}
 func (noNode) StopOnOverwrite(uint64)           {}
 func (noNode) AcceptsSlowHeartbeats() bool      { return false }
+func (noNode) HasShortLease() bool              { return false }

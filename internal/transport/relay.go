@@ -83,7 +83,9 @@ func (p *peer) needsRelay() bool {
 // dialEitherRoute dials the peer directly and through a relay at the same time, and returns the
 // stream that opens first.
 //
-// Neither route may wait for the other. The last direct dial may have failed only because the peer
+// A route that works must not wait for the other one.
+//
+// The last direct dial may have failed only because the peer
 // was restarting, and the relay may be the Raft leader that has just died. A request for a vote
 // would then be lost, although the peer is reachable.
 func (p *peer) dialEitherRoute(ctx context.Context, purpose purpose) (*Stream, error) {

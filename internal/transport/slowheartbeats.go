@@ -127,18 +127,29 @@ func (p *peer) pauseHeartbeats(term uint64, sent time.Time) {
 	}
 }
 
+// ExpectPromotion gives a nonvoter every heartbeat for a while, so that it gets no vote if it has just
+// become unreachable.
+func (t *Transport) ExpectPromotion(id raft.ServerID) {
+	p := t.peer(id, "")
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.progress.promotableAt = time.Now()
+}
+
 // skipsHeartbeat reports whether a heartbeat of term falls into a pause. A peer that has not
-// acknowledged its entries gets every heartbeat, so the leader learns soon if it is unreachable.
+// acknowledged its entries gets every heartbeat, so the leader learns soon if it is unreachable. So
+// does a peer that may be about to be promoted.
 func (p *peer) skipsHeartbeat(term uint64) bool {
 	pause := p.heartbeatPause.Load()
 	if pause == nil {
 		return false
 	}
 	p.mu.Lock()
-	pending := !p.mu.progress.pendingSince.IsZero()
+	g := &p.mu.progress
+	watched := !g.pendingSince.IsZero() || time.Since(g.promotableAt) < 2*p.t.streamTimeout
 	p.mu.Unlock()
 	isNonvoter := func(s raft.Server) bool { return s.ID == p.id && s.Suffrage == raft.Nonvoter }
-	if pause.term == term && time.Now().Before(pause.until) && !pending &&
+	if pause.term == term && time.Now().Before(pause.until) && !watched &&
 		pause.stream.ctx.Err() == nil && pause.stream.heartbeatInterval.Load() > 0 &&
 		slices.ContainsFunc(p.t.latestServers(), isNonvoter) {
 		return true

@@ -28,7 +28,7 @@ func (n *Node) campaignEarly(crashed raft.ServerID, rank time.Duration) {
 	}
 	// The request of a candidate should reach the voters before that of the next one. Otherwise
 	// they may divide their support, so that neither candidate gets a quorum.
-	step := time.Millisecond + n.roundTrip()
+	step := time.Millisecond + n.fastestRoundTrip()
 	if n.readLease.Wait(ctx) != nil || n.Pause(ctx, rank*step) != nil || !mayCampaign() {
 		return
 	}

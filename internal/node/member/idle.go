@@ -22,13 +22,13 @@ import (
 // measure the outages that are given back to leases, and the time that a successor takes off them
 // (argument.go in internal/node/leadership). With fewer checks, locks would be lost or move later.
 
-// shortLeaseIntervals is the length, in idle intervals, below which a lease counts as short. A
-// holder has two thirds of its lease to renew, and a route through a relay takes four intervals.
-const shortLeaseIntervals = 10
+// shortLeaseTimeouts is the length, in stream timeouts, below which a lease counts as short. A
+// holder has two thirds of its lease to renew, and a route through a relay takes over four timeouts.
+const shortLeaseTimeouts = 10
 
 // idleState has the times, by Clock.Boot, that the idle rules need.
 type idleState struct {
-	shortLeaseUntil atomic.Int64 // when the latest short lease that went through this node ends
+	shortLeaseUntil atomic.Int64 // all short leases that went through this node have ended by then
 	skippedAt       atomic.Int64 // when this node last skipped a refresh of Age
 }
 
@@ -50,7 +50,7 @@ func (n *Node) noteRenewal(sessions []uint64) {
 // noteLease is called for each session that is opened or renewed through this node.
 func (n *Node) noteLease(millis uint64) {
 	lease := time.Duration(millis) * time.Millisecond
-	if limit := shortLeaseIntervals * n.idleInterval(); lease < limit {
+	if limit := shortLeaseTimeouts * n.transport.Silence(); lease < limit {
 		if now := n.clock.Boot(); time.Duration(n.idle.shortLeaseUntil.Swap(int64(now+limit))) <= now {
 			n.transport.ResumeHeartbeats()
 		}
@@ -59,8 +59,16 @@ func (n *Node) noteLease(millis uint64) {
 
 // mayIdle reports whether responses are fast, and no short lease depends on this node.
 func (n *Node) mayIdle() bool {
-	return n.opts.Patience.Timeout() <= n.opts.HeartbeatTimeout &&
-		n.clock.Boot() >= time.Duration(n.idle.shortLeaseUntil.Load())
+	return n.opts.Patience.Timeout() <= n.opts.HeartbeatTimeout && !n.HasShortLease()
+}
+
+// HasShortLease reports whether a session with a short lease is renewed through this node.
+func (n *Node) HasShortLease() bool {
+	return n.clock.Boot() < time.Duration(n.idle.shortLeaseUntil.Load())
+}
+
+func (n *Node) sinceSkippedRefresh() time.Duration {
+	return n.clock.Boot() - time.Duration(n.idle.skippedAt.Load())
 }
 
 // needsFreshAge reports whether Age must be refreshed at the full rate.
