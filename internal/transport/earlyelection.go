@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
 // An early election replaces a Raft leader whose crash is proved, without waiting for raft's
@@ -107,6 +109,9 @@ func (t *Transport) collectPreVotes(ctx context.Context, req *raft.RequestPreVot
 		t.TryGo(func() {
 			var resp raft.RequestPreVoteResponse
 			grants <- t.RequestPreVote(s.ID, s.Address, req, &resp) == nil && resp.Granted
+			if resp.Granted { // The dial then overlaps the real vote.
+				t.peer(s.ID, "").links[wire.Append].dialAhead()
+			}
 		})
 	}
 	missing := (asked + 1) / 2

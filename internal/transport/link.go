@@ -69,6 +69,15 @@ func (l *link) awaitStream(ctx context.Context, keepTrying bool) (*Stream, error
 	}
 }
 
+// dialAhead begins to open the stream for a caller that is about to need it.
+func (l *link) dialAhead() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.mu.running {
+		l.mu.running = l.t.TryGo(l.run)
+	}
+}
+
 // currentStream returns the open stream, or nil.
 func (l *link) currentStream() *Stream {
 	l.mu.Lock()

@@ -73,6 +73,9 @@ func (p *peer) markReachable() {
 // needsRelay reports whether the direct route to the peer is broken and a request for a relay is
 // due.
 func (p *peer) needsRelay() bool {
+	if p.t.RecentCrash().Leader == p.id {
+		return false // No relay reaches it either, and the handshakes would slow the election down.
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l, now := &p.mu.route, time.Now()
