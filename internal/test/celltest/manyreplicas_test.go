@@ -118,3 +118,46 @@ func TestFullCellRefusesReplicaWithOneLineError(t *testing.T) {
 		}
 	})
 }
+
+// Only the voters of an idle cell poll its members in search of a second cell. A nonvoter polls too
+// when the DNS name has an address that belongs to no member.
+func TestIdleReplicasLeavePollsToVoters(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		network, hosts := memnet.New(), strings.Fields("a b c d e f g h")
+		network.Name("replicas", hosts...)
+		dials := make(map[string]*atomic.Int64)
+		var last *chubby.Node
+		for _, host := range hosts {
+			dials[host] = new(atomic.Int64)
+			n, err := chubby.Open(chubby.Options{
+				ID: host, Listen: host + ":1", Join: []string{"replicas:1"}, Expect: 3, HeartbeatTimeout: time.Second,
+				Network: dialCounter{memnet.Named{Host: network.Host(host)}, dials[host]},
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer n.Close()
+			last = n
+		}
+		awaitStatus(t, last, 2*time.Minute, "seven of eight replicas vote", func(s chubby.Status) bool {
+			return len(s.Members) == 8 && len(memberOf(last).Voters()) == 7
+		})
+		wantPolls := func(fromNonvoters bool) {
+			t.Helper()
+			for _, count := range dials {
+				count.Store(0)
+			}
+			time.Sleep(35 * time.Second)
+			for _, m := range last.Status().Members {
+				if got := dials[m.ID].Load(); (got >= 7) != (m.Voter || fromNonvoters) {
+					t.Errorf("%s, voter %v, has opened %d connections", m.ID, m.Voter, got)
+				}
+			}
+		}
+		time.Sleep(time.Minute) // A vote may still move to a replica that was added earlier.
+		wantPolls(false)
+		network.Name("replicas", append(hosts, "other")...)
+		wantPolls(true)
+	})
+}
