@@ -187,6 +187,7 @@ func (l *link) recordDialFailure(err error) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.dialFailures++
+	l.mu.brokenStreams = 0 // The peer was down, so the route need not have broken its streams.
 	l.mu.err = err
 	l.backOff()
 	l.notifyWaiters()

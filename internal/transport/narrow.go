@@ -76,7 +76,8 @@ func (l *link) recordStreamEnd(s *Stream, lived time.Duration) {
 		if l.purpose == wire.Append {
 			l.p.resetPendingSince()
 		}
-	case s.endedWithPendingCalls:
+	case s.endedWithPendingCalls && lived > l.t.streamTimeout/2:
+		// Lost packets end a stream only by its timeout. A peer in a crash loop may end it sooner.
 		l.mu.brokenStreams++
 	}
 	if l.mu.brokenStreams == maxBrokenStreams {
