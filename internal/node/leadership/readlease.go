@@ -2,6 +2,7 @@ package leadership
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -94,6 +95,24 @@ func (t *Term) suspendReadLeases(ctx context.Context, successor raft.ServerID) (
 	return resume
 }
 
+var errReadLeaseRequested = errors.New("the Raft leader has asked for a read lease in its term")
+
+// ConfirmNoReadLease returns nil only if no read lease depends on a promise from before the call.
+// See "After a restart" in internal/protocol/readlease.
+func (t *Term) ConfirmNoReadLease(ctx context.Context) error {
+	if t.confirmer.hasRequestedLease() {
+		return errReadLeaseRequested
+	}
+	return t.confirmer.confirmLeadership(ctx)
+}
+
+// hasRequestedLease reports whether any round of this term has asked for a read lease.
+func (c *confirmer) hasRequestedLease() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.leaseRequested
+}
+
 func (c *confirmer) readLeaseTime() time.Duration {
 	return readlease.Time(readlease.Lease(c.term.node.HeartbeatTimeout))
 }
@@ -133,9 +152,7 @@ func knowsLeader(r *raft.Raft) bool {
 // most one change apart.
 func (c *memberChanger) awaitOldLeases(ctx context.Context) error {
 	n := c.term.node
-	c.term.confirmer.mu.Lock()
-	leased := c.term.confirmer.mu.leaseRequested
-	c.term.confirmer.mu.Unlock()
+	leased := c.term.confirmer.hasRequestedLease()
 	c.mu.Lock()
 	last := c.mu.lastChange
 	c.mu.Unlock()

@@ -32,10 +32,6 @@ package readlease
 //     differ if each is within 1 % of real time. So the lease is over when X votes, and when C is
 //     elected.
 //
-// Promises are not on disk. So a voter that restarts acts as if it had just made the longest
-// possible promise (member.Node.Run). Even the only member of a cell does so, because a member that
-// was removed a moment ago may still be reading.
-//
 // A voter promises nothing to a leader that its raft no longer follows (AnswerReadLease), and a
 // leader whose disk hangs asks for no promise (Term.mayUseReadLeases). Safety needs neither rule,
 // but without them readers would delay the successor of such a leader.
@@ -44,6 +40,19 @@ package readlease
 // change until all leases from rounds before the first change are over
 // (memberChanger.awaitOldLeases). A new leader need not wait for the leases of earlier leaders
 // before it changes members: as shown above, they ended before its election.
+//
+// # After a restart
+//
+// Promises are not on disk. So a voter that restarts acts as if it had just made the longest
+// possible promise (member.Node.assumeOldPromise). Even the only member of a cell does so, because
+// a member that was removed a moment ago may still be reading.
+//
+// The voter drops that promise if the leader of some term T confirms that no lease depends on it
+// (Term.ConfirmNoReadLease). The new process asks, so all forgotten promises precede the question.
+//
+//   - Leases of earlier terms were over before T began its work, as shown above.
+//   - The leader of T had asked for no promise when the question arrived.
+//   - A confirm round that began after the question shows that no later term had a leader by then.
 //
 // # Why a read under a lease is linearizable
 //
