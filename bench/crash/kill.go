@@ -25,7 +25,7 @@ const (
 	// The limits on the medians apply only to runs with at least minKillsForBounds kills.
 	minKillsForBounds = 100
 	medianMax         = 50 * time.Millisecond
-	medianMaxLeader   = 400 * time.Millisecond // if the killed process was also the Raft leader
+	medianMaxLeader   = 100 * time.Millisecond // if the killed process was also the Raft leader
 )
 
 // victim is the role that the elected process has in the cell when it is killed.
