@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/node/votes"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/transport"
 )
@@ -142,7 +143,6 @@ func TestQuorumCheckCountsNewlyPromotedVoter(t *testing.T) {
 			}
 		}
 		dead, comes := others[0], others[1]
-		server, _ := FindServer(Configuration(lead.Raft), comes.Server)
 		if err := lead.Raft.DemoteVoter(comes.Server, 0, 0).Error(); err != nil {
 			t.Fatal(err)
 		}
@@ -150,7 +150,8 @@ func TestQuorumCheckCountsNewlyPromotedVoter(t *testing.T) {
 		confirmed := make(chan error, 1)
 		go func() { confirmed <- lead.term.Load().confirmer.confirmLeadership(t.Context()) }()
 		synctest.Wait()
-		if err := lead.Raft.AddVoter(comes.Server, server.Address, 0, 0).Error(); err != nil {
+		promotion := votes.Change{Do: votes.Promote, Server: comes.Server}
+		if err := lead.term.Load().changer.commitChange(lead.latestConfiguration(), promotion); err != nil {
 			t.Fatal(err)
 		}
 		select {
