@@ -45,14 +45,18 @@ package readlease
 //
 // Promises are not on disk. So a voter that restarts acts as if it had just made the longest
 // possible promise (member.Node.assumeOldPromise). Even the only member of a cell does so, because
-// a member that was removed a moment ago may still be reading.
+// a member that was removed a moment ago may still be reading. The exceptions are a node that has
+// seen no election yet, and a cell that never had a second member.
 //
 // The voter drops that promise if the leader of some term T confirms that no lease depends on it
 // (Term.ConfirmNoReadLease). The new process asks, so all forgotten promises precede the question.
 //
-//   - Leases of earlier terms were over before T began its work, as shown above.
+//   - Leases of earlier terms were over before T began its work (Term.startDuties). The proof
+//     above shows that, because each promise that was dropped earlier was dropped safely.
 //   - The leader of T had asked for no promise when the question arrived.
-//   - A confirm round that began after the question shows that no later term had a leader by then.
+//   - A confirm round that began after the question shows that no later term had a leader when the
+//     question arrived. So no forgotten promise was made to such a leader.
+//   - A lease that begins later depends only on promises of the new process, which stay in force.
 //
 // # Why a read under a lease is linearizable
 //
