@@ -41,11 +41,11 @@ func writeModule(dir string) error {
 	return writeFiles(dir, map[string][]byte{"go.mod": []byte(goMod), "go.sum": sum})
 }
 
-// copyRelease writes the selected tests of commit, and the files that they may read, below dir.
-func copyRelease(dir, commit string, s *selection) error {
+// selectFiles returns the selected tests of commit, and the files that they may read.
+func selectFiles(commit string, s *selection) (map[string][]byte, error) {
 	all, err := readCommit(commit)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	copied := make(map[string][]byte)
 	packages := make(map[string]map[string][]byte)
@@ -77,11 +77,11 @@ func copyRelease(dir, commit string, s *selection) error {
 	for _, parent := range slices.Sorted(maps.Keys(packages)) {
 		kept, err := s.prune(commit, packages[parent], hidden[parent])
 		if err != nil {
-			return err
+			return nil, err
 		}
 		maps.Copy(copied, kept)
 	}
-	return writeFiles(filepath.Join(dir, commit), copied)
+	return copied, nil
 }
 
 var exportedName = regexp.MustCompile(`(?m)^(?:func|var|const|type) ([A-Z]\w*)`)
