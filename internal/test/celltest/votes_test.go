@@ -66,24 +66,23 @@ func TestElectionSucceedsAfterPartialDemotion(t *testing.T) {
 	check := func(t *testing.T, cell *chubbytest.Cell, leader int) {
 		time.Sleep(time.Second)
 		cell.Crash(leader)
-		cell.Heal()
+		cell.Partition([]int{leader}) // Heal would deliver the change that is still in the network.
 		if _, err := cell.Node((leader+2)%4).Set(within(t, 10*time.Second), "/a", nil); err != nil {
 			t.Errorf("three of four voters run: %v", err)
 		}
 	}
-	// The Raft leader sends the configuration change immediately. cutOthers cuts the connections in
-	// advance, so that the change reaches only the affected member.
-	cutOthers := func(cell *chubbytest.Cell, leader int) {
-		cell.Cut(leader, (leader+2)%4)
-		cell.Cut(leader, (leader+3)%4)
-	}
 	t.Run("removed, with disks", func(t *testing.T) {
 		inBubble(t, 4, func(t *testing.T, cell *chubbytest.Cell) {
-			leader := cell.Index(cell.Leader())
+			cell.Delay(5*time.Millisecond, 5*time.Millisecond)
+			node := cell.Leader()
+			leader := cell.Index(node)
+			removed := (leader + 1) % 4
 			time.Sleep(time.Second)
-			cutOthers(cell, leader)
-			// The result does not matter, because the removal only has to start.
-			_ = cell.Node(leader).RemoveMember(within(t, 100*time.Millisecond), fmt.Sprint("n", (leader+1)%4))
+			// The Raft leader starts a removal only while it reaches a quorum, so the partition comes
+			// when the change is in the network. The result of the call does not matter.
+			go node.RemoveMember(within(t, time.Second), fmt.Sprint("n", removed))
+			awaitTrue(t, time.Second, "the removal starts", func() bool { return !hasVote(node, removed) })
+			cell.Partition([]int{leader, removed})
 			check(t, cell, leader)
 		})
 	})

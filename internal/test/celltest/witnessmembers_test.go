@@ -206,3 +206,21 @@ func TestReplacementDoesNotInheritFlappingBackoff(t *testing.T) {
 		o.Peers, o.Join, o.Expect, o.Hooks.Disk = nil, []string{"n0:1", "n1:1"}, 2, nil
 	})
 }
+
+// If the follower of a pair dies before it stores the third node's promotion, the Raft leader needs
+// the witness to commit that promotion: it takes three of four votes.
+func TestPairCommitsThirdNodesPromotionWithoutFollower(t *testing.T) {
+	t.Parallel()
+	inPair(t, func(t *testing.T, p testPair) {
+		p.Delay(5*time.Millisecond, 5*time.Millisecond)
+		leader := p.Node(p.lead)
+		term := leader.Status().Term
+		third := p.Add()
+		awaitTrue(t, time.Minute, "the promotion starts", func() bool { return hasVote(leader, third) })
+		p.Crash(p.other)
+		mustSet(t, leader, "/a", "1")
+		if now := leader.Status().Term; now != term {
+			t.Errorf("the term went from %d to %d, want no election", term, now)
+		}
+	})
+}

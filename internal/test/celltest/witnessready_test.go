@@ -268,6 +268,7 @@ func TestPairRegainsToleranceWithSlowDiskUnderLoad(t *testing.T) {
 	for _, c := range []struct{ disk, pause time.Duration }{
 		{20 * time.Millisecond, 10 * time.Millisecond},
 		{100 * time.Millisecond, 4 * time.Millisecond},
+		{200 * time.Millisecond, 2 * time.Millisecond}, // the follower stores fewer entries than the leader writes
 	} {
 		inPair(t, func(t *testing.T, p testPair) {
 			p.Stop(p.other)
