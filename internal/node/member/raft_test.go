@@ -2,6 +2,7 @@ package member
 
 import (
 	"math"
+	"reflect"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -13,8 +14,12 @@ func TestRaftConfigAvoidsUnsafeOptions(t *testing.T) {
 	n := found(t, Config{}, "n0")[0]
 	c := n.raftConfig()
 	// Package transport explains why these options are unsafe.
-	if c.RestoreCommittedLogs || c.BatchApplyCh || c.ShutdownOnRemove || c.PreVoteDisabled || c.NotifyCh == nil || c.SnapshotThreshold != math.MaxUint64 {
+	if c.BatchApplyCh || c.ShutdownOnRemove || c.PreVoteDisabled || c.NotifyCh == nil || c.SnapshotThreshold != math.MaxUint64 {
 		t.Errorf("%+v", c)
+	}
+	// Only raft v1.8.0 and later have this option.
+	if option := reflect.ValueOf(*c).FieldByName("RestoreCommittedLogs"); option.IsValid() && option.Bool() {
+		t.Error("RestoreCommittedLogs is set")
 	}
 	if trailingFloor <= entriesInFlight+3 {
 		t.Errorf("trailing log of %d: not longer than what a deposed leader can have of its own", trailingFloor)
