@@ -1,6 +1,7 @@
 package sqlfence
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -27,12 +28,16 @@ type fakePostgres struct {
 
 	roundTrip                                time.Duration
 	refusesCheck, refusesBatch, refusesProbe bool
-	diesAt                                   string       // a connection dies at a statement with this prefix
-	deaths                                   atomic.Int64 // how many more connections die
+	diesAt                                   string        // a connection dies at a statement with this prefix
+	deaths                                   atomic.Int64  // how many more connections die
+	slowAt                                   string        // a statement with this prefix is delayed
+	delay, commitDelay                       time.Duration // commitDelay passes after the row was freed
+	lockTimeout                              time.Duration // 0 means an hour
 
-	row     chan struct{} // capacity 1; a send locks the row
-	waiters atomic.Int64  // transactions that wait for the row
-	checks  atomic.Int64  // attempts to set client_connection_check_interval
+	lacksRow atomic.Bool   // until the next INSERT
+	row      chan struct{} // capacity 1; a send locks the row
+	waiters  atomic.Int64  // transactions that wait for the row
+	checks   atomic.Int64  // attempts to set client_connection_check_interval
 }
 
 func newFakePostgres(t *testing.T, guard *Guard) *fakePostgres {
@@ -105,6 +110,7 @@ func (c *fakeConn) Close() error                        { return nil }
 func (c *fakeConn) Rollback() error                     { return c.send(context.Background(), "ROLLBACK") }
 
 func (c *fakeConn) Commit() error {
+	defer time.Sleep(c.server.commitDelay)
 	defer c.endTx() // even if the commit fails
 	return c.send(context.Background(), "COMMIT")
 }
@@ -118,7 +124,8 @@ func (c *fakeConn) ExecContext(ctx context.Context, query string, _ []driver.Nam
 }
 
 func (c *fakeConn) QueryContext(ctx context.Context, query string, _ []driver.NamedValue) (driver.Rows, error) {
-	return &fakeRows{done: strings.HasSuffix(query, "SKIP LOCKED") && len(c.server.row) > 0}, c.send(ctx, query)
+	skips := strings.HasSuffix(query, "SKIP LOCKED") && len(c.server.row) > 0
+	return &fakeRows{done: skips || c.server.lacksRow.Load()}, c.send(ctx, query)
 }
 
 // send makes one round trip.
@@ -127,6 +134,12 @@ func (c *fakeConn) send(ctx context.Context, query string) error {
 	if strings.HasPrefix(query, p.diesAt) && p.deaths.Add(-1) >= 0 {
 		<-ctx.Done()
 		return ctx.Err()
+	}
+	if p.delay > 0 && strings.HasPrefix(query, p.slowAt) {
+		if !await(ctx, time.After(p.delay)) {
+			return ctx.Err()
+		}
+		c.tx.idleSince = time.Now()
 	}
 	time.Sleep(p.roundTrip / 2)
 	defer time.Sleep(p.roundTrip / 2)
@@ -165,6 +178,8 @@ func (c *fakeConn) execute(ctx context.Context, statement string) error {
 		}
 	case strings.HasSuffix(statement, "SKIP LOCKED") && c.server.refusesProbe:
 		return errors.New("syntax error")
+	case strings.HasPrefix(statement, "INSERT"):
+		c.server.lacksRow.Store(false)
 	case strings.HasPrefix(statement, "UPDATE") && !c.tx.hasRow:
 		return c.lockRow(ctx)
 	}
@@ -181,6 +196,8 @@ func (c *fakeConn) lockRow(ctx context.Context) error {
 	case c.server.row <- struct{}{}:
 		c.tx.hasRow = true
 		return nil
+	case <-time.After(cmp.Or(c.server.lockTimeout, time.Hour)):
+		return errors.New("lock timeout")
 	case <-ctx.Done():
 		return ctx.Err()
 	}
