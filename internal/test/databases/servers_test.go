@@ -1,0 +1,147 @@
+//go:build unix
+
+package databases
+
+import (
+	"database/sql"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/go-sql-driver/mysql"
+	_ "github.com/jackc/pgx/v5/stdlib"
+	_ "modernc.org/sqlite"
+)
+
+const (
+	socketName = ".s.PGSQL.5432" // PostgreSQL insists on this name, and MariaDB takes any
+	nobody     = 65534           // the servers refuse to run as root
+)
+
+// server is a running database server, or a directory for SQLite's files.
+type server struct {
+	driver, dir string
+	admin       *sql.DB // nil for SQLite
+	databases   atomic.Int64
+	// source returns the data source name for a database whose socket or file is in dir.
+	source func(dir, database string, limits timeouts) string
+}
+
+// timeouts has the limits of a client's transactions, in whole seconds.
+type timeouts struct{ idle, lock time.Duration }
+
+// patient has timeouts that even a busy machine does not reach.
+var patient = timeouts{idle: time.Minute, lock: time.Minute}
+
+var servers = []struct {
+	name  string
+	start func(testing.TB) *server
+}{
+	{"postgres", startPostgres},
+	{"mariadb", startMariaDB},
+	{"sqlite", func(t testing.TB) *server { return prepareSQLite(t, "deferred") }},
+	{"sqlite-immediate", func(t testing.TB) *server { return prepareSQLite(t, "immediate") }},
+}
+
+func startPostgres(t testing.TB) *server {
+	s := &server{driver: "pgx", dir: makeDir(t), source: func(dir, database string, limits timeouts) string {
+		return fmt.Sprintf("host=%s port=5432 user=postgres dbname=%s lock_timeout=%d", dir, database, limits.lock.Milliseconds())
+	}}
+	if out, err := s.command(t, "initdb", "-D", "data", "-U", "postgres", "-A", "trust", "--no-sync", "--no-locale").CombinedOutput(); err != nil {
+		t.Fatalf("initdb: %v\n%s", err, out)
+	}
+	s.run(t, s.command(t, "postgres", "-D", "data", "-k", s.dir, "-p", "5432", "-h", "", "-F", "-N", "200"), syscall.SIGQUIT, "postgres")
+	return s
+}
+
+func startMariaDB(t testing.TB) *server {
+	must(t, mysql.SetLogger(new(mysql.NopLogger))) // the scenarios break connections on purpose
+	s := &server{driver: "mysql", dir: makeDir(t), source: func(dir, database string, limits timeouts) string {
+		return fmt.Sprintf("root@unix(%s/%s)/%s?idle_transaction_timeout=%.0f&innodb_lock_wait_timeout=%.0f",
+			dir, socketName, database, limits.idle.Seconds(), limits.lock.Seconds())
+	}}
+	// Without accounts, the server starts in an empty directory. Only its owner can reach the socket.
+	s.run(t, s.command(t, "mariadbd", "--no-defaults", "--skip-grant-tables", "--skip-networking", "--connect-timeout=60",
+		"--innodb-flush-log-at-trx-commit=0", "--datadir="+s.dir, "--socket="+filepath.Join(s.dir, socketName)), syscall.SIGKILL, "")
+	return s
+}
+
+func prepareSQLite(t testing.TB, txlock string) *server {
+	return &server{driver: "sqlite", dir: t.TempDir(), source: func(dir, database string, limits timeouts) string {
+		return fmt.Sprintf("file:%s/%s?_txlock=%s&_pragma=busy_timeout(%d)&_pragma=journal_mode(wal)&_pragma=synchronous(off)",
+			dir, database, txlock, limits.lock.Milliseconds())
+	}}
+}
+
+// makeDir returns a temporary directory whose path is short enough for a socket.
+func makeDir(t testing.TB) string {
+	dir, err := os.MkdirTemp("", "db")
+	must(t, err)
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	return dir
+}
+
+func (s *server) command(t testing.TB, program string, args ...string) *exec.Cmd {
+	places, _ := filepath.Glob("/usr/lib/postgresql/*/bin/" + program)
+	for _, place := range append(places, "/usr/sbin/"+program, program) {
+		if path, err := exec.LookPath(place); err == nil {
+			cmd := exec.Command(path, args...)
+			cmd.Dir = s.dir
+			if os.Geteuid() == 0 {
+				must(t, os.Chown(s.dir, nobody, nobody))
+				cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
+			}
+			return cmd
+		}
+	}
+	t.Fatalf("%s is missing: install postgresql and mariadb-server-core", program)
+	return nil
+}
+
+// run starts the server, waits until it responds, and sends it stop when the test ends.
+func (s *server) run(t testing.TB, cmd *exec.Cmd, stop os.Signal, database string) {
+	var log strings.Builder
+	cmd.Stderr = &log
+	must(t, cmd.Start())
+	exited := make(chan struct{})
+	go func() { _ = cmd.Wait(); close(exited) }()
+	t.Cleanup(func() { _ = cmd.Process.Signal(stop); <-exited })
+	s.admin = s.open(t, s.dir, database, patient)
+	waitFor(t, "the server to start", func() bool {
+		select {
+		case <-exited:
+			t.Fatalf("%v has exited:\n%s", cmd, &log)
+		default:
+		}
+		return s.admin.Ping() == nil
+	})
+}
+
+func (s *server) open(t testing.TB, dir, database string, limits timeouts) *sql.DB {
+	db, err := sql.Open(s.driver, s.source(dir, database, limits))
+	must(t, err)
+	t.Cleanup(func() { db.Close() })
+	return db
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func waitFor(t testing.TB, what string, done func() bool) {
+	t.Helper()
+	for began := time.Now(); !done(); time.Sleep(20 * time.Millisecond) {
+		if time.Since(began) > time.Minute {
+			t.Fatal("timed out waiting for", what)
+		}
+	}
+}
