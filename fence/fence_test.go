@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"unsafe"
 
 	"github.com/chubbygo/chubby/fence"
 	"github.com/chubbygo/chubby/internal/protocol/rule"
@@ -299,4 +300,21 @@ func FuzzParse(f *testing.F) {
 			t.Error(err)
 		}
 	})
+}
+
+// A Guard still refuses a stale token after the caller has reused the memory of the newest token.
+func TestGuardCopiesTokenStrings(t *testing.T) {
+	var g fence.Guard
+	for generation := uint64(2); generation < 4; generation++ {
+		path := []byte("/job")
+		s := fence.Sequencer{Cell: "local", Path: unsafe.String(&path[0], len(path)), Mode: fence.Exclusive, Epoch: 1, Generation: generation}
+		if err := g.Check(s); err != nil {
+			t.Fatal(err)
+		}
+		clear(path)
+		s.Path, s.Generation = "/job", generation-1
+		if err := g.Check(s); !errors.Is(err, fence.ErrStale) {
+			t.Fatalf("got %v, want ErrStale", err)
+		}
+	}
 }

@@ -39,7 +39,7 @@ func New(cell, path string) *Guard {
 	if cell == "" {
 		cell = "local"
 	}
-	return &Guard{want: &lock{cell, clean(cell, path)}}
+	return &Guard{want: &lock{strings.Clone(cell), clean(cell, path)}}
 }
 
 // clean brings a path that a lock can have to the form "/a/b", which sequencers have. Others stay, or become some path that no
@@ -101,6 +101,11 @@ func (g *Guard) Check(s Sequencer) error {
 	if g.newest == nil {
 		g.newest = make(map[lock]Sequencer)
 	}
-	g.newest[l] = s
+	if ok {
+		s.Cell, s.Path = newest.Cell, newest.Path
+	} else { // some web frameworks reuse the memory of a request's strings
+		s.Cell, s.Path = strings.Clone(s.Cell), strings.Clone(s.Path)
+	}
+	g.newest[lock{s.Cell, s.Path}] = s // an assignment also replaces the strings of the key
 	return nil
 }
