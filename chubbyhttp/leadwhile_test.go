@@ -69,3 +69,106 @@ func TestLeadWhileServesDuringWork(t *testing.T) {
 		})
 	}
 }
+
+// The work of LeadWhile outlasts the running requests in a planned handover, but not the leadership,
+// Drain or a deadline.
+func TestLeadWhileStopsWorkLast(t *testing.T) {
+	for name, c := range map[string]struct {
+		request, stopsAfter time.Duration
+		cancel, resign      bool
+		cause               error
+	}{
+		"handover":        {request: 2 * time.Second, cancel: true, stopsAfter: 2 * time.Second, cause: chubby.ErrStepDown},
+		"hung handler":    {request: time.Minute, cancel: true, stopsAfter: 5 * time.Second, cause: chubby.ErrStepDown},
+		"loss":            {request: time.Minute, resign: true, cause: chubby.ErrNotHeld},
+		"loss in a drain": {request: time.Minute, cancel: true, resign: true, cause: chubby.ErrNotHeld},
+		"deadline":        {request: time.Minute, stopsAfter: 10 * time.Second, cause: context.DeadlineExceeded},
+		"idle deadline":   {stopsAfter: 10 * time.Second, cause: context.DeadlineExceeded},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				node := chubbytest.NewCell(t, 1).Leader()
+				l, err := node.Campaign(t.Context(), "/job", []byte("n0:80"))
+				if err != nil {
+					t.Fatal(err)
+				}
+				h := chubbyhttp.ToLeader(node.Client, "/job", http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+					time.Sleep(c.request)
+				}))
+				defer h.Close()
+				began := time.Now()
+				limited, release := context.WithTimeout(t.Context(), 10*time.Second)
+				defer release()
+				ctx, cancel := context.WithCancelCause(limited)
+				defer cancel(nil)
+				var running sync.WaitGroup
+				defer running.Wait()
+				running.Go(func() {
+					err := h.LeadWhile(ctx, l, func(ctx context.Context, _ *chubby.Leadership) error {
+						<-ctx.Done()
+						if took, cause := time.Since(began), context.Cause(ctx); took != c.stopsAfter || !errors.Is(cause, c.cause) {
+							t.Errorf("the work stops after %v with %v, want %v and %v", took, cause, c.stopsAfter, c.cause)
+						}
+						return ctx.Err()
+					})
+					want := context.Canceled
+					if c.cause == context.DeadlineExceeded {
+						want = c.cause
+					}
+					if err != want {
+						t.Errorf("LeadWhile returns %v, want %v", err, want)
+					}
+				})
+				synctest.Wait()
+				running.Go(func() { h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/", nil)) })
+				synctest.Wait()
+				if c.cancel {
+					cancel(chubby.ErrStepDown)
+					synctest.Wait()
+				}
+				if c.resign {
+					if err := l.Resign(t.Context()); err != nil {
+						t.Error(err)
+					}
+				}
+			})
+		})
+	}
+}
+
+// While requests drain in a shutdown, the work can still use its context to take and release locks.
+func TestLeadWhileWorkUsesLocksDuringDrain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := chubbytest.NewCell(t, 3).Leader()
+		ctx, shutDown := context.WithCancel(t.Context())
+		defer shutDown()
+		saved := make(chan error, 1)
+		h := chubbyhttp.ToLeader(node.Client, "/job", http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+			shutDown()
+			if err := <-saved; err != nil {
+				t.Error(err)
+			}
+		}))
+		defer h.Close()
+		var request sync.WaitGroup
+		defer request.Wait()
+		work := func(working context.Context, l *chubby.Leadership) error {
+			synctest.Wait()
+			request.Go(func() { h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/", nil)) })
+			<-ctx.Done()
+			lock, err := node.Lock(working, "/order")
+			if err == nil {
+				err = lock.Unlock(working)
+			}
+			saved <- err
+			<-working.Done()
+			return nil
+		}
+		err := node.RunLeader(ctx, "/job", []byte("n0:80"), func(ctx context.Context, l *chubby.Leadership) error {
+			return h.LeadWhile(ctx, l, work)
+		})
+		if !errors.Is(err, context.Canceled) {
+			t.Errorf("RunLeader returns %v", err)
+		}
+	})
+}
