@@ -24,10 +24,12 @@ const (
 type trap struct {
 	at     point
 	kind   string  // "" = any
+	path   string  // of the election whose context the call must have; "" = any call
 	locked bool    // the caller must hold a lock
 	after  []*hold // if not empty, the caller must have taken over one of these
 	skip   int     // matching calls that pass first; guarded by traffic.mu
 
+	sender   *term // see findSendingTerm; set before caught, and only if at is afterDo
 	caught   atomic.Pointer[call]
 	released chan struct{}
 }
@@ -38,6 +40,9 @@ func (t *trap) takes(c *call) bool {
 		return slices.ContainsFunc(c.holds, func(h *hold) bool { return h.Path == old.Path && h.follows(old) })
 	}
 	if t.kind != "" && t.kind != c.kind || t.locked && len(c.holds) == 0 || len(t.after) > 0 && !slices.ContainsFunc(t.after, replaces) {
+		return false
+	}
+	if t.path != "" && t.path != c.election() {
 		return false
 	}
 	t.skip--
@@ -67,8 +72,8 @@ func (s *simulation) collect(t *trap) *call {
 // fault has missed, and catch returns a placeholder, so that the fault can still hit a process.
 func (s *simulation) catch(d draw, from callers, at point) *call {
 	if kind := s.traffic.chooseKind(d.turn, from); kind.name != "" {
-		t := s.arm(&trap{at: at, kind: kind.name, locked: kind.locked})
-		if h := s.traffic.findOpened(kind.name); h != nil {
+		t := s.arm(&trap{at: at, kind: kind.name, path: d.election, locked: kind.locked})
+		if h := s.traffic.findOpened(kind.name); h != nil && !(d.waits && kind.recurs) {
 			defer s.evict(h, fmt.Sprintf(", so that a new holder calls %q", kind.name))()
 			s.await(s.failoverTime(), t.hasCaught)
 		}
@@ -92,7 +97,8 @@ func (s *simulation) catch(d draw, from callers, at point) *call {
 
 // aimAtHolder returns a placeholder call of a lock holder, or of any process if no lock is held.
 func (s *simulation) aimAtHolder(d draw) *call {
-	if h := s.traffic.findHolder(); h != nil {
+	if holds := s.traffic.listHolds(); len(holds) > 0 {
+		h := holds[len(holds)-1]
 		return &call{process: h.process, holds: []*hold{h}}
 	}
 	return &call{process: s.processes[d.turn%len(s.processes)]}
@@ -174,6 +180,14 @@ func (c *call) describe(format string) string {
 		return ""
 	}
 	return fmt.Sprintf(format, c.name)
+}
+
+// election returns the path of the election whose context the call has, or "".
+func (c *call) election() string {
+	if c.term == nil {
+		return ""
+	}
+	return c.term.Path
 }
 
 // latestHold returns the lock that the caller has taken last, or nil.

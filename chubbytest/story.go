@@ -21,6 +21,7 @@ type story struct {
 
 	announced string // the fault that is being aimed
 	fault     string // the fault that has struck last; "" before the first
+	struck    bool   // the story of the announced fault has begun
 	began     time.Time
 	events    []string
 	suspect   suspect
@@ -34,9 +35,9 @@ type story struct {
 type suspect struct {
 	kind string
 	hint string
-	// isWrite is set if the call returns no data. Other calls may be reads, which do no harm when they
+	// always is set if the call returns no data. Other calls may be reads, which do no harm when they
 	// are late or repeated. They are blamed only if the test fails during a call of their kind.
-	isWrite bool
+	always bool
 }
 
 func (s *story) begin() {
@@ -50,16 +51,24 @@ func (s *story) begin() {
 func (s *story) announce(fault string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.announced = fault
+	s.announced, s.struck = fault, false
+}
+
+// repeat lets the announced fault begin a new story when it strikes again.
+func (s *story) repeat() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.struck = false
 }
 
 // strike begins the story of the announced fault with the situation, unless that story has begun.
 func (s *story) strike(situation string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.fault == s.announced {
+	if s.struck {
 		return
 	}
+	s.struck = true
 	before := "Check has passed"
 	if s.fault != "" {
 		before += " after " + s.fault
@@ -102,7 +111,14 @@ func (s *story) noteGap(format string, args ...any) {
 func (s *story) blame(c *call, hint string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.suspect = suspect{kind: c.kind, hint: hint, isWrite: c.isWrite}
+	s.suspect = suspect{kind: c.kind, hint: hint, always: c.isWrite}
+}
+
+// advise sets the hint for any failure.
+func (s *story) advise(hint string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.suspect = suspect{hint: hint, always: true}
 }
 
 // guess returns the hint for a failure of Check, or "".
@@ -114,7 +130,7 @@ func (s *story) guess() string {
 
 // explain returns the hint for a failure during the call c, which may be nil.
 func (s suspect) explain(c *call) string {
-	if s.isWrite || c != nil && c.kind == s.kind {
+	if s.always || c != nil && c.kind == s.kind {
 		return s.hint
 	}
 	return ""

@@ -4,6 +4,7 @@
 package stacks
 
 import (
+	"fmt"
 	"path"
 	"runtime"
 	"runtime/debug"
@@ -34,6 +35,15 @@ func Current() (s Stack) {
 	return s
 }
 
+// CurrentGoroutine returns the IDs of the calling goroutine, and of the goroutine that has started it.
+// They are 0 if the runtime's text is unknown.
+func CurrentGoroutine() (id, parent int) {
+	head, tail, _ := strings.Cut(string(debug.Stack()), " in goroutine ")
+	_, _ = fmt.Sscanf(head, "goroutine %d", &id)
+	_, _ = fmt.Sscan(tail, &parent)
+	return id, parent
+}
+
 // Service returns the frames that belong neither to chubby nor to the standard library.
 func (s Stack) Service() Stack {
 	return slices.DeleteFunc(slices.Clone(s), func(f Frame) bool { return !isServiceCode(f.Function) })
@@ -44,20 +54,24 @@ func (s Stack) Calls(suffix string) bool {
 	return slices.ContainsFunc(s, func(f Frame) bool { return strings.HasSuffix(f.Function, suffix) })
 }
 
-// Where returns ", in" and up to three lines of the service's frames, or "" if there are none. Of a
-// longer stack it includes the outermost frame, which tells what the goroutine is for.
+// Where returns ", in" and the lines of the Outline, or "" if there are none.
 func (s Stack) Where() string {
-	if s = s.Service(); len(s) == 0 {
-		return ""
+	if frames := s.Outline(); len(frames) > 0 {
+		return ", in\n    " + strings.Join(frames, "\n    ")
 	}
-	if len(s) > 3 {
+	return ""
+}
+
+// Outline describes up to three of the service's frames. Of a longer stack it includes the outermost
+// frame, which tells what the goroutine is for.
+func (s Stack) Outline() (frames []string) {
+	if s = s.Service(); len(s) > 3 {
 		s = Stack{s[0], s[1], s[len(s)-1]}
 	}
-	text := ", in"
 	for _, f := range s {
-		text += "\n    " + path.Base(f.Function) + " (" + path.Base(f.Place) + ")"
+		frames = append(frames, path.Base(f.Function)+" ("+path.Base(f.Place)+")")
 	}
-	return text
+	return frames
 }
 
 // modules returns the import paths below which the program has code outside the standard library, if
