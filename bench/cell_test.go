@@ -6,120 +6,48 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/bench/internal/child"
 	"github.com/chubbygo/chubby/bench/internal/cputime"
+	"github.com/chubbygo/chubby/internal/test/workload"
 )
 
-// openCell opens n nodes on free ports and waits until all are ready. The cell leader comes first.
-func openCell(b *testing.B, n int, with ...func(*chubby.Options)) []*chubby.Node {
-	b.Helper()
-	dir := b.TempDir()
-	peers := make(map[string]string)
-	addrs, err := child.FreeAddrs(n)
-	if err != nil {
-		b.Fatal(err)
-	}
-	for i, addr := range addrs {
-		peers[fmt.Sprintf("n%d", i)] = addr
-	}
-	var nodes []*chubby.Node
-	for id, addr := range peers {
-		o := chubby.Options{ID: id, Dir: filepath.Join(dir, id), Listen: addr, Peers: peers}
-		for _, f := range with {
-			f(&o)
-		}
-		node, err := chubby.Open(o)
-		if err != nil {
-			b.Fatal(err)
-		}
-		b.Cleanup(func() { node.Close() })
-		nodes = append(nodes, node)
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	for _, node := range nodes {
-		if err := node.WaitReady(ctx); err != nil {
-			b.Fatal(err)
-		}
-	}
-	slices.SortFunc(nodes, func(x, y *chubby.Node) int {
-		if x.Status().Role == chubby.RoleLeader {
-			return -1
-		}
-		return 1
-	})
-	return nodes
-}
-
-// run has callers do b.N operations in all and reports the times of single ones beside the rate.
-func run(b *testing.B, callers int, op func(caller, i int) error) {
+// run lets callers perform b.N operations in all, and reports their latencies, CPU time and
+// allocations.
+func run(b *testing.B, callers int, op workload.Op) {
 	b.Helper()
 	b.ReportAllocs()
-	var next atomic.Int64
-	times := make([][]time.Duration, callers)
-	var failed atomic.Pointer[error]
-	var wg sync.WaitGroup
-	b.ResetTimer()
-	used := cputime.Used()
-	for caller := range callers {
-		wg.Go(func() {
-			for {
-				i := next.Add(1)
-				if i > int64(b.N) || failed.Load() != nil {
-					return
-				}
-				start := time.Now()
-				if err := op(caller, int(i)); err != nil {
-					failed.Store(&err)
-					return
-				}
-				times[caller] = append(times[caller], time.Since(start))
-			}
-		})
-	}
-	wg.Wait()
-	b.StopTimer()
-	used = cputime.Used() - used
-	if err := failed.Load(); err != nil {
-		b.Fatal(*err)
-	}
-	b.ReportMetric(float64(used.Nanoseconds())/float64(b.N), "cpu-ns/op")
-	all := slices.Concat(times...)
-	slices.Sort(all)
-	b.ReportMetric(float64(all[len(all)/2].Nanoseconds()), "p50-ns")
-	b.ReportMetric(float64(all[len(all)*99/100].Nanoseconds()), "p99-ns")
-	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "op/s")
+	before := cputime.Used()
+	latencies := workload.Run(b, callers, op)
+	b.ReportMetric(float64(cputime.Used()-before)/float64(b.N), "cpu-ns/op")
+	latencies.Report(b)
 }
 
 // each runs a workload for every size of cell and number of callers, spread over the nodes.
-func each(b *testing.B, workload func(b *testing.B, nodes []*chubby.Node, callers int)) {
+func each(b *testing.B, measure func(b *testing.B, nodes []*chubby.Node, callers int)) {
 	sizes := func(name string, open func(b *testing.B) []*chubby.Node) {
 		b.Run(name+"/store=bolt/net=tcp", func(b *testing.B) {
 			nodes := open(b)
 			for _, callers := range []int{1, 16, 64, 256} {
-				b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) { workload(b, nodes, callers) })
+				b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) { measure(b, nodes, callers) })
 			}
 		})
 	}
-	sizes("nodes=1", func(b *testing.B) []*chubby.Node { return openCell(b, 1) })
+	sizes("nodes=1", func(b *testing.B) []*chubby.Node { return workload.OpenCell(b, 1) })
 	sizes("nodes=2", openWithRegister)
-	sizes("nodes=3", func(b *testing.B) []*chubby.Node { return openCell(b, 3) })
+	sizes("nodes=3", func(b *testing.B) []*chubby.Node { return workload.OpenCell(b, 3) })
 }
 
 // openWithRegister opens two nodes with a witness, and returns when either may fail.
 func openWithRegister(b *testing.B) []*chubby.Node {
 	b.Helper()
 	r := new(register)
-	nodes := openCell(b, 2, func(o *chubby.Options) { o.Witness = r })
+	nodes := workload.OpenCell(b, 2, func(o *chubby.Options) { o.Witness = r })
 	for end := time.Now().Add(30 * time.Second); nodes[0].Status().Tolerated == 0; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			b.Fatal("the witness has no vote")
@@ -154,73 +82,37 @@ func (r *register) Swap(_ context.Context, version string, value []byte) error {
 	return nil
 }
 
-var value = make([]byte, 100)
-
-func key(i int) string { return fmt.Sprintf("/bench/k%d", i%1000) }
-
 func BenchmarkPut(b *testing.B) {
 	each(b, func(b *testing.B, nodes []*chubby.Node, callers int) {
 		before := nodes[0].Status().CommitIndex
-		run(b, callers, func(caller, i int) error {
-			_, err := nodes[caller%len(nodes)].Set(b.Context(), key(i), value)
-			return err
-		})
+		run(b, callers, workload.Set(b, nodes))
 		b.ReportMetric(float64(b.N)/float64(nodes[0].Status().CommitIndex-before), "cmds/entry")
 	})
 }
 
 func BenchmarkGet(b *testing.B) {
 	each(b, func(b *testing.B, nodes []*chubby.Node, callers int) {
-		fill(b, nodes)
-		run(b, callers, func(caller, i int) error {
-			_, err := nodes[caller%len(nodes)].Get(b.Context(), key(i))
-			return err
-		})
+		run(b, callers, workload.Get(b, nodes))
 	})
 }
 
 func BenchmarkFastGet(b *testing.B) {
 	each(b, func(b *testing.B, nodes []*chubby.Node, callers int) {
-		fill(b, nodes)
-		run(b, callers, func(caller, i int) error {
-			_, err := nodes[caller%len(nodes)].FastGet(b.Context(), key(i))
-			return err
-		})
+		run(b, callers, workload.FastGet(b, nodes))
 	})
-}
-
-// fill makes all keys and has each node catch up with them.
-func fill(b *testing.B, nodes []*chubby.Node) {
-	b.Helper()
-	for i := range 1000 {
-		if _, err := nodes[0].Set(b.Context(), key(i), value); err != nil {
-			b.Fatal(err)
-		}
-	}
-	for _, n := range nodes {
-		if _, err := n.Get(b.Context(), key(0)); err != nil {
-			b.Fatal(err)
-		}
-	}
 }
 
 // BenchmarkLockCycle locks and unlocks; every caller has a lock of its own.
 func BenchmarkLockCycle(b *testing.B) {
 	each(b, func(b *testing.B, nodes []*chubby.Node, callers int) {
-		run(b, callers, func(caller, i int) error {
-			l, err := nodes[caller%len(nodes)].Lock(b.Context(), fmt.Sprintf("/bench/lock%d", caller))
-			if err != nil {
-				return err
-			}
-			return l.Unlock(b.Context())
-		})
+		run(b, callers, workload.LockCycle(b, nodes))
 	})
 }
 
 // BenchmarkVisible measures from the acknowledgement of a write on one node until FastGet shows it on another.
 func BenchmarkVisible(b *testing.B) {
 	b.Run("nodes=3/store=bolt/net=tcp/callers=1", func(b *testing.B) {
-		nodes := openCell(b, 3)
+		nodes := workload.OpenCell(b, 3)
 		var lags []time.Duration
 		for i := 0; b.Loop(); i++ {
 			want := fmt.Sprint(i)
@@ -247,7 +139,7 @@ func BenchmarkVisible(b *testing.B) {
 func BenchmarkWatch(b *testing.B) {
 	for _, others := range []int{0, 10_000} {
 		b.Run(fmt.Sprintf("nodes=3/store=bolt/net=tcp/callers=1/others=%d", others), func(b *testing.B) {
-			nodes := openCell(b, 3)
+			nodes := workload.OpenCell(b, 3)
 			ctx, cancel := context.WithCancel(b.Context())
 			var wg sync.WaitGroup
 			defer wg.Wait()
@@ -263,7 +155,7 @@ func BenchmarkWatch(b *testing.B) {
 			var times, late []time.Duration
 			for i := 0; b.Loop(); i++ {
 				start := time.Now()
-				if _, err := nodes[i%3].Set(ctx, "/bench/watch", value); err != nil {
+				if _, err := nodes[i%3].Set(ctx, "/bench/watch", workload.Value); err != nil {
 					b.Fatal(err)
 				}
 				acked := time.Now()

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/workload"
 )
 
 // BenchmarkMap reads from one node in memory, which holds 100,000 entries, as users do: what Options.Map is worth to them.
@@ -26,7 +27,7 @@ func BenchmarkMap(b *testing.B) {
 		for i := 0; i < entries; i += 250 {
 			var t chubby.Txn
 			for _, path := range paths[i : i+250] {
-				t.Then = append(t.Then, chubby.OpSet(path, value))
+				t.Then = append(t.Then, chubby.OpSet(path, workload.Value))
 			}
 			if _, err := n.Txn(b.Context(), t); err != nil {
 				b.Fatal(err)

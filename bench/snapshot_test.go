@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/workload"
 )
 
 var entries = flag.Int("entries", 100_000, "entries in the cell for BenchmarkSnapshot; the recorded results have 1,000,000")
@@ -102,7 +103,7 @@ func writes(b *testing.B, n *chubby.Node, f func() error) time.Duration {
 		default:
 		}
 		start := time.Now()
-		if _, err := n.Set(b.Context(), key(i), value); err != nil {
+		if _, err := n.Set(b.Context(), workload.Key(i), workload.Value); err != nil {
 			b.Fatal(err)
 		}
 		times = append(times, time.Since(start))

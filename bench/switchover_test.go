@@ -1,21 +1,13 @@
 package bench
 
 import (
-	"context"
 	"fmt"
-	"io"
 	"maps"
-	"net"
-	"net/http"
 	"slices"
-	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/chubbyhttp"
+	"github.com/chubbygo/chubby/internal/test/workload"
 )
 
 // BenchmarkSwitchover measures how long Switchover takes to move the leadership while callers keep
@@ -24,85 +16,14 @@ func BenchmarkSwitchover(b *testing.B) {
 	for _, disks := range []bool{true, false} {
 		for _, callers := range []int{0, 8} {
 			b.Run(fmt.Sprintf("disks=%v/callers=%d", disks, callers), func(b *testing.B) {
-				benchSwitchover(b, callers, openCell(b, 3, func(o *chubby.Options) {
+				nodes := workload.OpenCell(b, 3, func(o *chubby.Options) {
 					if !disks {
 						o.Dir, o.Join, o.Expect = "", slices.Collect(maps.Values(o.Peers)), len(o.Peers)
 						o.Peers = nil
 					}
-				}))
+				})
+				workload.Switchover(b, nodes, callers)
 			})
 		}
 	}
-}
-
-func benchSwitchover(b *testing.B, callers int, nodes []*chubby.Node) {
-	const path = "/bench/leader"
-	var replicas, load sync.WaitGroup
-	defer replicas.Wait()
-	ctx, stop := context.WithCancel(b.Context())
-	defer stop()
-	var urls []string
-	for _, node := range nodes {
-		h := chubbyhttp.ToLeader(node.Client, path, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			token := chubbyhttp.Leadership(r.Context()).Sequencer()
-			if _, err := node.Set(r.Context(), "/bench/order", nil, chubby.IfHolds(token)); err != nil {
-				http.Error(w, err.Error(), http.StatusInternalServerError)
-			}
-		}))
-		defer h.Close()
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			b.Fatal(err)
-		}
-		server := &http.Server{Handler: h}
-		defer server.Close()
-		urls = append(urls, "http://"+l.Addr().String())
-		replicas.Go(func() { _ = server.Serve(l) })
-		replicas.Go(func() { _ = node.RunLeader(ctx, path, []byte(l.Addr().String()), h.Lead, chubby.Priority(0)) })
-	}
-	var list []chubby.Candidate
-	for ; len(list) < len(nodes); time.Sleep(10 * time.Millisecond) {
-		var err error
-		if list, _, err = nodes[0].Candidates(ctx, path); err != nil {
-			b.Fatal(err)
-		}
-	}
-
-	var over atomic.Bool
-	var served atomic.Int64
-	defer load.Wait()
-	defer over.Store(true)
-	for caller := range callers {
-		load.Go(func() {
-			client := &http.Client{Transport: new(http.Transport)}
-			defer client.CloseIdleConnections()
-			for !over.Load() {
-				// Each request makes a write guarded by the fencing token, and no request may fail.
-				r, err := client.Post(urls[caller%len(urls)], "", strings.NewReader("order"))
-				if err != nil {
-					b.Error(err)
-					return
-				}
-				if text, _ := io.ReadAll(r.Body); r.StatusCode != http.StatusOK {
-					b.Errorf("%s: %s", r.Status, text)
-				}
-				r.Body.Close()
-				served.Add(1)
-			}
-		})
-	}
-	var times []time.Duration
-	for b.Loop() {
-		time.Sleep(50 * time.Millisecond) // so that the load reaches each leader
-		to, began := list[(len(times)+1)%len(list)].Name, time.Now()
-		if err := nodes[len(times)/3%3].Switchover(ctx, path, to); err != nil {
-			b.Fatal(err)
-		}
-		times = append(times, time.Since(began))
-	}
-	slices.Sort(times)
-	b.ReportMetric(0, "ns/op")
-	b.ReportMetric(times[len(times)/2].Seconds()*1000, "median-ms")
-	b.ReportMetric(times[len(times)-1].Seconds()*1000, "longest-ms")
-	b.ReportMetric(float64(served.Load()), "requests")
 }
