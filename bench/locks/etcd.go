@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"log"
 	"os/exec"
 	"strings"
@@ -15,9 +16,10 @@ import (
 )
 
 const (
-	etcdDefaultTTL = 60 * time.Second // the default of concurrency.NewSession
-	etcdClientPort = "2379"
-	etcdPeerPort   = "2380"
+	etcdDefaultTTL             = 60 * time.Second // the default of concurrency.NewSession
+	etcdDefaultElectionTimeout = time.Second
+	etcdClientPort             = "2379"
+	etcdPeerPort               = "2380"
 )
 
 // etcdSystem is etcd with concurrency.Mutex, in a session with the given TTL.
@@ -28,13 +30,15 @@ func etcdSystem(name string, ttl time.Duration) system {
 		servers:       1,
 		stopSignal:    syscall.SIGTERM,
 		findServer:    func() (string, error) { return exec.LookPath("etcd") },
-		prepareServer: prepareEtcd,
+		prepareServer: func(j job) []string { return prepareEtcd(j, ttl) },
 		findLeader:    findEtcdLeader,
 		lock:          func(_ context.Context, j job) (grant, error) { return lockEtcd(j, ttl) },
 	}
 }
 
-func prepareEtcd(j job) []string {
+func prepareEtcd(j job, ttl time.Duration) []string {
+	// etcd silently raises a TTL to one and a half election timeouts, rounded up to whole seconds.
+	electionTimeout := min(etcdDefaultElectionTimeout, ttl/2)
 	var cluster []string
 	for _, host := range j.Servers {
 		cluster = append(cluster, host+"=http://"+host+":"+etcdPeerPort)
@@ -43,6 +47,8 @@ func prepareEtcd(j job) []string {
 	return []string{
 		"etcd",
 		"--name", j.Host,
+		"--election-timeout", fmt.Sprint(electionTimeout.Milliseconds()),
+		"--heartbeat-interval", fmt.Sprint(electionTimeout.Milliseconds() / 10),
 		"--data-dir", j.dataDir(),
 		"--initial-cluster", strings.Join(cluster, ","),
 		"--listen-client-urls", clientURL,

@@ -16,21 +16,18 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-const (
-	redisExpiry          = 8 * time.Second // the default of redsync
-	redisRenewalInterval = redisExpiry / 3 // redsync leaves renewals to the program
-)
+const redisDefaultExpiry = 8 * time.Second // the default of redsync
 
 // redisSystem is one Redis server with redsync.
-func redisSystem() system {
+func redisSystem(name string, expiry time.Duration) system {
 	return system{
-		name:          "redis",
-		lease:         redisExpiry,
+		name:          name,
+		lease:         expiry,
 		servers:       1,
 		stopSignal:    syscall.SIGTERM,
 		findServer:    func() (string, error) { return exec.LookPath("redis-server") },
 		prepareServer: prepareRedis,
-		lock:          lockRedis,
+		lock:          func(ctx context.Context, j job) (grant, error) { return lockRedis(ctx, j, expiry) },
 	}
 }
 
@@ -40,15 +37,21 @@ func prepareRedis(j job) []string {
 	return []string{"redis-server", "--bind", j.Host, "--protected-mode", "no", "--dir", j.dataDir()}
 }
 
-func lockRedis(ctx context.Context, j job) (grant, error) {
-	client := redis.NewClient(&redis.Options{Addr: j.Servers[0] + ":6379"})
-	mutex := redsync.New(goredis.NewPool(client)).NewMutex("lock")
+func lockRedis(ctx context.Context, j job, expiry time.Duration) (grant, error) {
+	options := &redis.Options{Addr: j.Servers[0] + ":6379"}
+	if expiry < redisDefaultExpiry {
+		// With the default timeout, the lock would expire before a broken connection is replaced.
+		options.ReadTimeout = expiry / 4
+	}
+	client := redis.NewClient(options)
+	mutex := redsync.New(goredis.NewPool(client)).NewMutex("lock", redsync.WithExpiry(expiry))
 	for mutex.LockContext(ctx) != nil {
 		// LockContext gives up after 32 tries, which are 50 to 250 ms apart.
 	}
 	var validUntil atomic.Pointer[time.Time]
 	validUntil.Store(new(mutex.Until()))
-	go renewRedis(mutex, &validUntil) // it ends with the process at the latest
+	// redsync leaves renewals to the program. The goroutine ends with the process at the latest.
+	go renewRedis(mutex, expiry/3, &validUntil)
 	return grant{
 		belief: func() belief {
 			switch until := validUntil.Load(); {
@@ -68,14 +71,14 @@ func lockRedis(ctx context.Context, j job) (grant, error) {
 
 // renewRedis extends the lock again and again, and stores each new expiry in validUntil. When Redis
 // responds that the lock is no longer ours, renewRedis stores nil and returns.
-func renewRedis(mutex *redsync.Mutex, validUntil *atomic.Pointer[time.Time]) {
-	pause := redisRenewalInterval
+func renewRedis(mutex *redsync.Mutex, interval time.Duration, validUntil *atomic.Pointer[time.Time]) {
+	pause := interval
 	for {
 		time.Sleep(pause)
 		extended, err := mutex.Extend()
 		if extended {
 			validUntil.Store(new(mutex.Until()))
-			pause = redisRenewalInterval
+			pause = interval
 			continue
 		}
 		log.Print(err)

@@ -40,10 +40,18 @@ func allSystems() []system {
 	return append(systems,
 		etcdSystem("etcd", etcdDefaultTTL),
 		etcdSystem("etcd-12s", tunedLease),
-		zooKeeperSystem(),
-		redisSystem(),
-		postgresSystem("postgres", ""),
-		postgresSystem("postgres-12s", postgresKeepalives),
+		etcdSystem("etcd-3s", 3*time.Second),
+		etcdSystem("etcd-1s", time.Second),
+		zooKeeperSystem("zookeeper", zooKeeperSession, zooKeeperTick),
+		zooKeeperSystem("zookeeper-3s", 3*time.Second, 150*time.Millisecond),
+		zooKeeperSystem("zookeeper-1s", time.Second, 50*time.Millisecond),
+		redisSystem("redis", redisDefaultExpiry),
+		redisSystem("redis-3s", 3*time.Second),
+		redisSystem("redis-1s", time.Second),
+		postgresSystem("postgres", tunedLease, ""),
+		postgresSystem("postgres-12s", tunedLease, postgresKeepalives12s),
+		postgresSystem("postgres-3s", 3*time.Second, postgresKeepalives3s),
+		postgresSystem("postgres-2s", 2*time.Second, postgresKeepalives2s),
 	)
 }
 

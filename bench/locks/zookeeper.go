@@ -23,21 +23,23 @@ import (
 
 const (
 	zooKeeperSession = 10 * time.Second // the client has no default
+	zooKeeperTick    = 2 * time.Second  // as in Debian's zoo.cfg
 	zooKeeperPort    = "2181"
 	zooKeeperJar     = "/usr/share/java/zookeeper.jar" // where Debian installs it
 )
 
-// zooKeeperSystem is ZooKeeper with the Lock of go-zookeeper.
-func zooKeeperSystem() system {
+// zooKeeperSystem is ZooKeeper with the Lock of go-zookeeper. The server allows sessions of 2 to 20
+// ticks, and expires them only at a tick.
+func zooKeeperSystem(name string, session, tick time.Duration) system {
 	return system{
-		name:          "zookeeper",
-		lease:         zooKeeperSession,
+		name:          name,
+		lease:         session,
 		servers:       1,
 		stopSignal:    syscall.SIGTERM,
 		findServer:    findZooKeeper,
-		prepareServer: prepareZooKeeper,
+		prepareServer: func(j job) []string { return prepareZooKeeper(j, tick) },
 		findLeader:    findZooKeeperLeader,
-		lock:          lockZooKeeper,
+		lock:          func(_ context.Context, j job) (grant, error) { return lockZooKeeper(j, session) },
 	}
 }
 
@@ -48,12 +50,13 @@ func findZooKeeper() (string, error) {
 	return exec.LookPath("java")
 }
 
-// prepareZooKeeper uses the timing of Debian's zoo.cfg.
-func prepareZooKeeper(j job) []string {
+// prepareZooKeeper gives the servers as much time for each other as Debian's zoo.cfg does, whatever
+// the tick is.
+func prepareZooKeeper(j job, tick time.Duration) []string {
 	config := []string{
-		"tickTime=2000",
-		"initLimit=10",
-		"syncLimit=5",
+		fmt.Sprintf("tickTime=%d", tick.Milliseconds()),
+		fmt.Sprintf("initLimit=%d", 10*zooKeeperTick/tick),
+		fmt.Sprintf("syncLimit=%d", 5*zooKeeperTick/tick),
 		"clientPort=" + zooKeeperPort,
 		"admin.enableServer=false",
 		"dataDir=" + j.dataDir(),
@@ -106,8 +109,8 @@ func askZooKeeperMode(addr string) string {
 	return mode
 }
 
-func lockZooKeeper(_ context.Context, j job) (grant, error) {
-	conn, _, err := zk.Connect(withPort(j.Servers, zooKeeperPort), zooKeeperSession)
+func lockZooKeeper(j job, sessionTimeout time.Duration) (grant, error) {
+	conn, _, err := zk.Connect(withPort(j.Servers, zooKeeperPort), sessionTimeout)
 	if err != nil {
 		return grant{}, err
 	}
