@@ -111,7 +111,7 @@ func thousands(n int) string {
 func columnTitle(system string) string {
 	switch system {
 	case "chubby-cached":
-		return "with `CacheBytes`"
+		return "chubby with `CacheBytes`"
 	case "etcd":
 		return "etcd " + version(etcdPath) + ", gRPC"
 	case "etcd-inprocess":

@@ -48,10 +48,10 @@ func workloads() []workload {
 		{op: "get", callers: 64, at: atAll, title: "linearizable get, 64 callers", prepare: each(get)},
 		{op: "lock", callers: 1, at: atFollower, title: "lock and unlock, 1 caller", prepare: lockCycle},
 		{op: "lock", callers: 64, at: atAll, title: "lock and unlock, 64 callers", prepare: lockCycle},
-		{op: "visible", callers: 1, at: atAll, title: "acknowledged here, readable there, p50", latency: true, prepare: each(visible)},
-		{op: "watch", callers: 1, at: atAll, title: "write here to event there, p50", latency: true, prepare: watch},
-		{op: "handover", callers: 8, at: atAll, title: "hand-over, 8 waiters", prepare: handOver},
-		{op: "handover", callers: 32, at: atAll, title: "hand-over, 32 waiters", prepare: handOver},
+		{op: "visible", callers: 1, at: atAll, title: "from acknowledgement until readable on another node, p50", latency: true, prepare: each(visible)},
+		{op: "watch", callers: 1, at: atAll, title: "from a write until its watch event on another node, p50", latency: true, prepare: watch},
+		{op: "handover", callers: 8, at: atAll, title: "lock handover, 8 waiters", prepare: handOver},
+		{op: "handover", callers: 32, at: atAll, title: "lock handover, 32 waiters", prepare: handOver},
 	}
 }
 
