@@ -2,10 +2,13 @@ package monitor
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 )
 
 // raftLogger passes raft's lines to the node's logger, with component=raft.
@@ -57,7 +60,7 @@ var perAttemptMessages = map[string]bool{
 }
 
 func (w raftLogger) logAt(level slog.Level, msg string, args []any) {
-	if level < slog.LevelWarn || perAttemptMessages[msg] {
+	if level < slog.LevelWarn || perAttemptMessages[msg] || slices.ContainsFunc(args, isNothingToSnapshot) {
 		level = slog.LevelDebug
 	}
 	ctx := context.Background()
@@ -69,7 +72,30 @@ func (w raftLogger) logAt(level slog.Level, msg string, args []any) {
 			args[i] = fmt.Sprintf(fmt.Sprint(f[0]), f[1:]...)
 		}
 	}
-	w.log.Log(ctx, level, msg, args...)
+	w.log.Log(ctx, level, msg, renameReservedKeys(args)...)
+}
+
+// isNothingToSnapshot reports whether arg says that a snapshot was not needed, which raft logs as an
+// error.
+func isNothingToSnapshot(arg any) bool {
+	err, ok := arg.(error)
+	return ok && errors.Is(err, raft.ErrNothingNewToSnapshot)
+}
+
+// renameReservedKeys puts "raft_" before the keys in args that slog uses itself. Otherwise a JSON line
+// would have such a key twice, and a ReplaceAttr function would get a value of the wrong type.
+func renameReservedKeys(args []any) []any {
+	for i := 0; i < len(args); i += 2 {
+		switch key, _ := args[i].(string); key {
+		case slog.TimeKey, slog.LevelKey, slog.MessageKey, slog.SourceKey:
+			args[i] = "raft_" + key
+		}
+	}
+	return args
+}
+
+func (w raftLogger) With(args ...any) hclog.Logger {
+	return raftLogger{w.Logger, w.log.With(renameReservedKeys(args)...)}
 }
 
 func (w raftLogger) Trace(string, ...any)           {}
@@ -77,6 +103,5 @@ func (w raftLogger) Debug(msg string, args ...any)  { w.logAt(slog.LevelDebug, m
 func (w raftLogger) Info(msg string, args ...any)   { w.logAt(slog.LevelInfo, msg, args) }
 func (w raftLogger) Warn(msg string, args ...any)   { w.logAt(slog.LevelWarn, msg, args) }
 func (w raftLogger) Error(msg string, args ...any)  { w.logAt(slog.LevelWarn, msg, args) }
-func (w raftLogger) With(args ...any) hclog.Logger  { return raftLogger{w.Logger, w.log.With(args...)} }
 func (w raftLogger) Named(string) hclog.Logger      { return w }
 func (w raftLogger) ResetNamed(string) hclog.Logger { return w }
