@@ -45,9 +45,10 @@ func reportProgress(l *chubby.Leadership, api rest.Interface) (stop func()) {
 	}
 }
 
-// ping requests /api, which is cheap, and which needs valid credentials but no role of its own.
+// ping requests /livez, which is cheap, needs no role of its own, and fails if the API server cannot
+// reach etcd. /api would not do, because the API server responds to it from memory.
 func ping(ctx context.Context, api rest.Interface) error {
-	if err := api.Get().AbsPath("/api").Timeout(pingTimeout).Do(ctx).Error(); err != nil {
+	if err := api.Get().AbsPath("/livez").Timeout(pingTimeout).Do(ctx).Error(); err != nil {
 		return fmt.Errorf("ping the API server: %w", err)
 	}
 	return nil
