@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"path"
+	"strings"
 
 	"github.com/chubbygo/chubby/internal/protocol/rule"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
@@ -54,6 +55,7 @@ const (
 // After an error the loop ends. The errors are ErrNotFound, also if the directory is deleted during
 // the loop, ErrNotDir, ErrBadOptions, and the errors of [Client.Get].
 func (c *Client) Children(ctx context.Context, dir string, o ListOptions) iter.Seq2[Entry, error] {
+	dir, o.After = strings.Clone(dir), strings.Clone(o.After) // the caller may reuse their memory before the loop
 	return func(yield func(Entry, error) bool) {
 		q, err := c.childrenQuery(dir, o)
 		for more := true; more && err == nil; {
