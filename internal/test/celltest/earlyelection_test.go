@@ -105,6 +105,30 @@ func TestEarlyCandidatesDoNotSplitVotes(t *testing.T) {
 	}
 }
 
+// Seven voters need only one early election if a candidate gives up after most voters have supported it.
+func TestSupportersFollowCandidateThatGivesUp(t *testing.T) {
+	t.Parallel()
+	// The second follower waits 11 ms longer than the first. So with the shorter lead its requests
+	// arrive first but it gives up, and with the longer lead it has already won.
+	for _, lead := range []time.Duration{13 * time.Millisecond, 18 * time.Millisecond} {
+		inBubble(t, 7, func(t *testing.T, cell *chubbytest.Cell) {
+			moveRaftLeader(t, cell, 0)
+			cell.Delay(5*time.Millisecond, 5*time.Millisecond)
+			time.Sleep(4 * time.Second) // The followers measure the round trip once a second.
+			old := cell.Node(0)
+			took, terms := timeFailover(t, cell, func(i int) {
+				cell.Partition([]int{i})
+				reportCrash(cell.Node(2), old)
+				time.Sleep(lead)
+				reportCrash(cell.Node(1), old)
+			})
+			if took > 400*time.Millisecond || terms != 1 {
+				t.Errorf("proofs %v apart: a write took %v and %d terms, want at most 400 ms and 1 term", lead, took, terms)
+			}
+		}, withoutLog, calm)
+	}
+}
+
 // False proofs about every Raft leader cost at most one election for each voter, and no lock.
 func TestFalseProofsCauseNoStreamOfElections(t *testing.T) {
 	t.Parallel()
