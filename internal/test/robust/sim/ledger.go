@@ -26,10 +26,23 @@ type ledger struct {
 	era         int  // grows with each change of lossAllowed; only calls within one era are checked
 	split       bool // the witness's store was rolled back, so two nodes may lead
 	writes      int
-	acked       []string // paths below ledgerDir
-	revision    uint64   // the newest acknowledged revision of ledgerHot
+	acked       []write
+	revision    uint64 // the newest acknowledged revision of ledgerHot
 	leaders     map[*process]context.Context
 	resource    fence.Guard
+}
+
+// write is an acknowledged write of a file below ledgerDir.
+type write struct {
+	path     string
+	revision uint64
+}
+
+// writesUpTo returns the acknowledged writes that a node has applied if it has reached revision.
+func (l *ledger) writesUpTo(revision uint64) []write {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(l.acked), func(w write) bool { return w.revision > revision })
 }
 
 // allowDataLoss begins a time in which the docs promise nothing about the cell's contents.
@@ -40,12 +53,12 @@ func (l *ledger) allowDataLoss() {
 	l.era++
 }
 
-// forbidDataLoss ends the time that allowDataLoss began.
-func (l *ledger) forbidDataLoss() {
+// forbidDataLoss ends the time that allowDataLoss began. The cell must still have the kept writes.
+func (l *ledger) forbidDataLoss(kept []write) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.lossAllowed {
-		l.lossAllowed = false
+		l.lossAllowed, l.acked = false, kept
 		l.era++
 	}
 }
@@ -67,9 +80,9 @@ func (l *ledger) writeOnce(ctx context.Context, p *process) error {
 	l.mu.Unlock()
 	if number%2 == 0 {
 		path := fmt.Sprint(ledgerDir, "/", number)
-		_, err := p.node.Set(ctx, path, nil)
+		s, err := p.node.Set(ctx, path, nil)
 		if err == nil {
-			l.runIfChecked(era, func() { l.acked = append(l.acked, path) })
+			l.runIfChecked(era, func() { l.acked = append(l.acked, write{path, s.Revision}) })
 		}
 		return err
 	}
@@ -103,9 +116,9 @@ func (l *ledger) checkWrites(ctx context.Context, p *process) error {
 	for _, e := range entries {
 		has[e.Path] = true
 	}
-	lost := slices.DeleteFunc(acked, func(path string) bool { return has[path] })
+	lost := slices.DeleteFunc(acked, func(w write) bool { return has[w.path] })
 	if len(lost) > 0 {
-		return fmt.Errorf("%d acknowledged writes are lost, first %s", len(lost), lost[0])
+		return fmt.Errorf("%d acknowledged writes are lost, first %s", len(lost), lost[0].path)
 	}
 	return p.node.Check(ctx)
 }

@@ -144,7 +144,7 @@ func (f *fleet) undoMissingImage() {
 func (f *fleet) restartAll() {
 	all, how := f.replicas(), pick(f.rng, closed, killed, powerCut)
 	if isDiskless(f) {
-		f.ledger.allowDataLoss()
+		f.allowDataLoss()
 		f.removeReplicas(how, all...)
 		all = f.createReplicas(len(all), f.version)
 	} else {
@@ -252,7 +252,7 @@ func (f *fleet) losePods() {
 // loseMostPods destroys the quorum, so that the pods must bootstrap a new cell. Sometimes one of
 // the new pods never gets a process.
 func (f *fleet) loseMostPods() {
-	f.ledger.allowDataLoss()
+	f.allowDataLoss()
 	lost := f.chooseVictims(f.replicas(), f.wantedVoters()/2+1)
 	f.removeReplicas(pick(f.rng, killed, powerCut), lost...)
 	made := f.createReplicas(len(lost), f.version)
@@ -354,7 +354,7 @@ func (f *fleet) loseMostDisks() {
 			f.fatalf("%s was closed, and the other node does not go on: %v", all[1], err)
 		}
 	}
-	f.ledger.allowDataLoss()
+	f.allowDataLoss()
 	f.stopAll(lost, powerCut)
 	f.startAll(without(all, lost...))
 	f.healWithCures()
