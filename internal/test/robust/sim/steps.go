@@ -50,6 +50,7 @@ var steps = []step{
 
 	{name: "update with surge", fits: isDeployment, take: (*fleet).updateWithSurge, noFaults: true},
 	{name: "missing image", fits: isDiskless, take: (*fleet).undoMissingImage},
+	{name: "keys deleted", fits: isDiskless, take: (*fleet).fillAndDeleteKeys},
 	{name: "scaling", fits: isDiskless, take: (*fleet).scaleReplicas, noFaults: true},
 	{name: "blue and green", fits: isDiskless, take: (*fleet).switchToGreen, noFaults: true},
 	{name: "green that crashes", fits: isDiskless, take: (*fleet).dropCrashingGreen, noFaults: true},
