@@ -10,8 +10,9 @@ import (
 	"github.com/chubbygo/chubby/chubbytest/internal/stacks"
 )
 
-// jobs tells the jobs of a leader apart: two kinds of calls belong to one job if one goroutine has made
-// both. That is a guess, so it only aims faults and decides no verdict. jobs is safe for concurrent use.
+// jobs tells the jobs of a leader apart: two kinds of calls belong to one job if one goroutine, with its
+// helpers, has made both. That is a guess, so it only aims faults and decides no verdict. jobs is safe
+// for concurrent use.
 type jobs struct {
 	headStart atomic.Pointer[headStart] // the latest, or nil
 

@@ -70,7 +70,7 @@ func (s *story) strike(situation string) {
 	}
 	s.struck = true
 	before := "Check has passed"
-	if s.fault != "" {
+	if s.fault != "" && s.fault != s.announced {
 		before += " after " + s.fault
 	}
 	s.fault, s.began, s.events, s.suspect = s.announced, time.Now(), nil, suspect{}
