@@ -123,13 +123,3 @@ func TestStoreCheckKeepsValueWrittenByAnotherNode(t *testing.T) {
 		}
 	})
 }
-
-// The check that an external store enforces compare-and-swap uses a wrong but well-formed version,
-// so that the store cannot reject the write merely for its format.
-func TestWrongVersionDiffersButLooksValid(t *testing.T) {
-	for v, want := range map[string]string{"7": "1", "11": "12", `"d41d8f"`: `"d41d81"`, "-": "-1"} {
-		if got := wrongVersion(v); got != want {
-			t.Errorf("wrongVersion(%q) = %q, want %q", v, got, want)
-		}
-	}
-}

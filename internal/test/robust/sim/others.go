@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/hook"
 	"github.com/chubbygo/chubby/internal/node/member"
+	"github.com/chubbygo/chubby/internal/test/inspect"
 )
 
 // This file has faults that involve other cells or extra clients, and faults in which two ordinary
@@ -111,7 +111,7 @@ func (r *run) delaySnapshot(s *seat) {
 
 // lastSnapshotIndex returns the last entry of the newest snapshot that a node's raft knows.
 func lastSnapshotIndex(n *chubby.Node) uint64 {
-	index, _ := strconv.ParseUint(hook.Part[*member.Node](n).Raft().Stats()["last_snapshot_index"], 10, 64)
+	index, _ := strconv.ParseUint(inspect.Part[*member.Node](n).Raft().Stats()["last_snapshot_index"], 10, 64)
 	return index
 }
 
