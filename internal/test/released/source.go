@@ -160,7 +160,7 @@ func importName(spec *ast.ImportSpec) string {
 	if spec.Name != nil {
 		return spec.Name.Name
 	}
-	return path.Base(strings.TrimSuffix(importPath(spec), "/v2"))
+	return strings.TrimPrefix(path.Base(strings.TrimSuffix(importPath(spec), "/v2")), "go-")
 }
 
 // text returns the bytes of n in file. The result shares its memory with s.texts.
