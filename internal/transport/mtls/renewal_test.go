@@ -67,7 +67,11 @@ func (f *renewalFiles) renew(issued *tls.Config) {
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	f.write(f.cert, &pem.Block{Type: "CERTIFICATE", Bytes: c.Certificate[0]}, &pem.Block{Type: "PRIVATE KEY", Bytes: key})
+	var blocks []*pem.Block
+	for _, der := range c.Certificate {
+		blocks = append(blocks, &pem.Block{Type: "CERTIFICATE", Bytes: der})
+	}
+	f.write(f.cert, append(blocks, &pem.Block{Type: "PRIVATE KEY", Bytes: key})...)
 }
 
 func (f *renewalFiles) wantPresented(issued *tls.Config) {
@@ -85,17 +89,24 @@ func (f *renewalFiles) wantPresented(issued *tls.Config) {
 func TestMemberRefusesUnusableRenewal(t *testing.T) {
 	const id = "n0.orders"
 	ca := testca.New(t)
+	intermediate := ca.Intermediate(t)
+	leafOnly := intermediate.Issue(t, id)
+	leafOnly.Certificates[0].Certificate = leafOnly.Certificates[0].Certificate[:1]
+	inYears := func(n int) time.Time { return time.Now().AddDate(n, 0, 0) }
 	for cause, bad := range map[string]*tls.Config{
 		"clientAuth":        ca.IssueFor(t, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}, id),
 		"serverAuth":        ca.IssueFor(t, []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}, id),
 		"not for node":      ca.Issue(t, "n1.orders"),
 		"unknown authority": testca.New(t).Issue(t, id),
+		"intermediate CAs":  leafOnly,
+		"has expired":       ca.WithDates(inYears(-2), inYears(-1)).Issue(t, id),
+		"not yet valid":     ca.WithDates(inYears(1), inYears(2)).Issue(t, id),
 	} {
 		first := ca.Issue(t, id)
 		member := newRenewalFiles(t, id, ca, first)
 		member.renew(bad)
 		member.wantPresented(first)
-		for _, good := range []*tls.Config{ca.Issue(t, "other", id), ca.Issue(t, "*.orders")} {
+		for _, good := range []*tls.Config{ca.Issue(t, "other", id), ca.Issue(t, "*.orders"), intermediate.Issue(t, id)} {
 			member.renew(good)
 			member.wantPresented(good)
 		}
