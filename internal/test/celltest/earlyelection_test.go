@@ -83,21 +83,27 @@ func reportCrash(n, leader *chubby.Node) {
 	memberOf(n).NoteCrashed(memberOf(leader).Server())
 }
 
+// timeFailoverWithTwoProofs is timeFailover on a network with a delay of 5 ms. Node 2 gets its proof of
+// the Raft leader's crash first, and node 1 gets its proof after lead.
+func timeFailoverWithTwoProofs(t *testing.T, cell *chubbytest.Cell, lead time.Duration) (took time.Duration, terms uint64) {
+	moveRaftLeader(t, cell, 0)
+	cell.Delay(5*time.Millisecond, 5*time.Millisecond)
+	time.Sleep(4 * time.Second) // The followers measure the round trip once a second.
+	old := cell.Node(0)
+	return timeFailover(t, cell, func(i int) {
+		cell.Partition([]int{i})
+		reportCrash(cell.Node(2), old)
+		time.Sleep(lead)
+		reportCrash(cell.Node(1), old)
+	})
+}
+
 // Two followers that have a proof need only one election, whichever of them gets its proof first.
 func TestEarlyCandidatesDoNotSplitVotes(t *testing.T) {
 	t.Parallel()
 	for lead := time.Duration(0); lead <= 24*time.Millisecond; lead += 4 * time.Millisecond {
 		inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
-			moveRaftLeader(t, cell, 0)
-			cell.Delay(5*time.Millisecond, 5*time.Millisecond)
-			time.Sleep(4 * time.Second) // The followers measure the round trip once a second.
-			old := cell.Node(0)
-			took, terms := timeFailover(t, cell, func(i int) {
-				cell.Partition([]int{i})
-				reportCrash(cell.Node(2), old)
-				time.Sleep(lead)
-				reportCrash(cell.Node(1), old)
-			})
+			took, terms := timeFailoverWithTwoProofs(t, cell, lead)
 			if took > 190*time.Millisecond || terms != 1 {
 				t.Errorf("proofs %v apart: a write took %v and %d terms, want at most 190 ms and 1 term", lead, took, terms)
 			}
@@ -112,16 +118,7 @@ func TestSupportersFollowCandidateThatGivesUp(t *testing.T) {
 	// arrive first but it gives up, and with the longer lead it has already won.
 	for _, lead := range []time.Duration{13 * time.Millisecond, 18 * time.Millisecond} {
 		inBubble(t, 7, func(t *testing.T, cell *chubbytest.Cell) {
-			moveRaftLeader(t, cell, 0)
-			cell.Delay(5*time.Millisecond, 5*time.Millisecond)
-			time.Sleep(4 * time.Second) // The followers measure the round trip once a second.
-			old := cell.Node(0)
-			took, terms := timeFailover(t, cell, func(i int) {
-				cell.Partition([]int{i})
-				reportCrash(cell.Node(2), old)
-				time.Sleep(lead)
-				reportCrash(cell.Node(1), old)
-			})
+			took, terms := timeFailoverWithTwoProofs(t, cell, lead)
 			if took > 400*time.Millisecond || terms != 1 {
 				t.Errorf("proofs %v apart: a write took %v and %d terms, want at most 400 ms and 1 term", lead, took, terms)
 			}
