@@ -142,3 +142,24 @@ func TestShortLeasesSurviveRepeatedOutages(t *testing.T) {
 		wantLocksKept(t, locks)
 	}, withoutLog)
 }
+
+// With the lease of 5 s that tuning.md recommends, a holder on a follower works on when its link to
+// the Raft leader is cut, at any time between two renewals.
+func TestRecommendedShortLeaseOutlastsCutLink(t *testing.T) {
+	t.Parallel()
+	const lease, phases = 5 * time.Second, 5
+	for phase := range time.Duration(phases) {
+		inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+			leader := cell.Index(cell.Leader())
+			follower := (leader + 1) % 3
+			held := mustLock(t, cell.Node(follower).Client, "/job").Context()
+			time.Sleep(lease + phase*lease/3/phases)
+			cell.Cut(leader, follower)
+			cell.Cut(follower, leader)
+			time.Sleep(2 * lease)
+			if err := context.Cause(held); err != nil {
+				t.Errorf("phase %d: %v", phase, err)
+			}
+		}, withoutLog, func(o *chubby.Options) { o.SessionLease = lease })
+	}
+}
