@@ -9,8 +9,10 @@ import (
 
 	"github.com/chubbygo/chubby/internal/base/fault"
 	"github.com/chubbygo/chubby/internal/protocol/witness"
+	"github.com/chubbygo/chubby/internal/state"
 	"github.com/chubbygo/chubby/internal/state/level"
 	"github.com/chubbygo/chubby/internal/storage"
+	"github.com/chubbygo/chubby/internal/storage/backup"
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
@@ -45,6 +47,13 @@ func Verify(r io.Reader) (Content, error) {
 		Entries:  n.Entries,
 		Bytes:    n.Bytes,
 	}, nil
+}
+
+// OfBackup returns the epoch of the cell that a backup was taken from. It reads and checks only the
+// start of the backup, and returns the errors of Verify.
+func OfBackup(r io.Reader) (uint64, error) {
+	number, err := state.ReadEpoch(backup.NewReader(r))
+	return number, explainBackupError(err)
 }
 
 // Node describes the node that is kept in a store.
