@@ -9,6 +9,7 @@ import (
 	"math"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -195,9 +196,20 @@ func TestTablesAreComplete(t *testing.T) {
 	for _, c := range commands {
 		seen[c.Kind] = true
 	}
-	for k := KindBarrier; k <= KindCreateFor; k++ {
+	for k := KindBarrier; k.Known(); k++ {
 		if !seen[k] {
 			t.Errorf("kind %d is missing", k)
+		}
+	}
+	seenOps := map[OpKind]bool{}
+	for _, c := range commands {
+		for _, o := range slices.Concat(c.Then, c.Else) {
+			seenOps[o.Kind] = true
+		}
+	}
+	for k := OpGet; k.Known(); k++ {
+		if !seenOps[k] {
+			t.Errorf("operation %d is missing", k)
 		}
 	}
 }
