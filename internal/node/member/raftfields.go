@@ -11,7 +11,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file has every use of raft's private fields, and docs/choosing.md explains them to users.
+// This file has every use of raft's private fields. They do two things that raft's API does not
+// offer: lengthen the Raft leader's lease while members respond slowly, and stop waiting for writes
+// that raft drops when it shuts down. docs/building.md tells users what happens without them.
+//
 // The program's go.mod chooses the version of raft, so any field may be missing or have another
 // type. Such a field is left alone, and the node logs a warning when it is opened.
 
