@@ -19,8 +19,9 @@ import (
 // above its own, because it could not execute what follows.
 
 // Release is the feature level of this release. A release takes the next level if it adds a
-// command, an operation, a condition or a new form of one, and then names the level in
-// command.LevelOf. It also takes the next level if members rely on new behaviour of each other.
+// command, an operation, a condition or a new form of one, and then names the level in the
+// tables of command/kinds.go. It also takes the next level if members rely on new behaviour of each
+// other.
 const Release = 5
 
 // Witness is the level from which a cell of two may have a witness: a voter that is not a node.
