@@ -10,6 +10,10 @@ import (
 	"github.com/chubbygo/chubby/internal/frontend/health"
 )
 
+// The page shows only what the nodes have in memory. So the history has nothing from before they
+// started, and a rejoin clears a node's history of elections and sessions, and its record of the last
+// backup. Without a quorum, the page lists the last locks that this node knew.
+
 // historyView is the page's section about the last hour: lanes of a timeline, two charts and a list
 // of events. page.html reads the fields of the types in this file by name.
 type historyView struct {

@@ -22,6 +22,8 @@ import (
 // group, which only reports the signals that it gets.
 //
 // No guarantee depends on the listener. If it is missing or late, the program gets a signal twice.
+// That can happen just after the program starts, or if the listener is killed or gets no CPU for
+// 100 ms.
 
 // argGroupListener is the only argument of a Guard that is the listener.
 const argGroupListener = "group-signals"

@@ -32,7 +32,8 @@ type failedTerm struct {
 
 // findFailingLeaders reports elections in which one leader after another fails. The finding is only
 // advice unless the program has a Watchdog, because upgrade scripts wait for HEALTHY, and must not
-// block the rollback that fixes the failure.
+// block the rollback that fixes the failure. The failures of remote clients are not known here, nor
+// are those of a process that has restarted since.
 func (s *survey) findFailingLeaders() []Finding {
 	elections := make(map[string][]failedTerm) // by the hash of the path
 	for _, n := range s.nodes {

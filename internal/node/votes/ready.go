@@ -19,7 +19,17 @@ const pendingMax = time.Minute
 //
 // alive has the voters that have responded since server asked. All other voters count as dead,
 // whatever their rows say, because the update may have killed a voter a moment ago. The voters of
-// the table must be committed.
+// the table must be committed. In a healthy cell, the question takes two round trips.
+//
+// These are the results of the rule:
+//
+//   - Three voters, or two and a witness, and all respond: ready.
+//   - Without disks, one of four is dead, or three of seven: the member waits about 2 s, until the
+//     dead voters are demoted.
+//   - Two voters, and a third replica is on trial: the member waits until that replica votes.
+//   - With disks, one of four is dead: the member waits if AutoReplace will remove that voter within
+//     pendingMax, or until an operator removes it. Otherwise it is ready, although no voter may fail.
+//   - Two voters without a witness: ready, because waiting would not help.
 func (t Table) IsReady(server raft.ServerID, alive []raft.ServerID) bool {
 	t.Members = slices.Clone(t.Members)
 	for i := range t.Members {
