@@ -23,13 +23,13 @@ func TestGuardSetsIdleTimeoutIfBatchIsRefused(t *testing.T) {
 	for name, refusesBatch := range map[string]bool{"driver": true, "server": false} {
 		t.Run(name, func(t *testing.T) {
 			forDoAndCheck(t, func(t *testing.T, server *fakePostgres, fenced fencedCall) {
-				server.refusesBatch = refusesBatch
+				server.RefusesBatch = refusesBatch
 				for range 3 {
 					// The fake refuses to lock the row for a transaction without an idle timeout.
 					if err := fenced(t.Context(), workFor(0)); err != nil {
 						t.Fatal(err)
 					}
-					server.refusesCheck = true
+					server.RefusesCheck = true
 				}
 			})
 		})
@@ -40,7 +40,7 @@ func TestGuardSetsIdleTimeoutIfBatchIsRefused(t *testing.T) {
 // for detecting disconnected clients.
 func TestGuardWorksIfPostgresRejectsConnectionCheckSetting(t *testing.T) {
 	forDoAndCheck(t, func(t *testing.T, server *fakePostgres, fenced fencedCall) {
-		server.refusesCheck = true
+		server.RefusesCheck = true
 		// After a rejection, client_connection_check_interval is sent again only after a pause.
 		for want := int64(1); want <= 2; want++ {
 			for range 3 {
@@ -48,7 +48,7 @@ func TestGuardWorksIfPostgresRejectsConnectionCheckSetting(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if got := server.checks.Load(); got != want {
+			if got := server.Checks.Load(); got != want {
 				t.Errorf("the setting was sent %d times, want %d", got, want)
 			}
 			time.Sleep(clientCheckRetryPause)

@@ -40,10 +40,10 @@ func TestOnlyOneGoroutinePerGuardWaitsForRowLock(t *testing.T) {
 			t.Errorf("a worker with a deadline: got %v, want DeadlineExceeded", err)
 		}
 		synctest.Wait()
-		if got := server.waiters.Load(); got != 1 {
+		if got := server.Waiters.Load(); got != 1 {
 			t.Errorf("%d transactions wait for the row, want 1", got)
 		}
-		if got := server.db.Stats().InUse; got > 2 {
+		if got := server.DB.Stats().InUse; got > 2 {
 			t.Errorf("%d connections are in use, want at most 2", got)
 		}
 	})
@@ -69,7 +69,7 @@ func TestDoKeepsOrderOfArrival(t *testing.T) {
 func TestWaitForRowIsNotIdleTime(t *testing.T) {
 	forDoAndCheck(t, func(t *testing.T, server *fakePostgres, fenced fencedCall) {
 		for connections := range 5 { // 0 means no limit
-			server.db.SetMaxOpenConns(connections)
+			server.DB.SetMaxOpenConns(connections)
 			startWorkers(t, 8, fenced, workFor(3*fakeIdleTimeout)).Wait()
 		}
 	})
@@ -92,8 +92,8 @@ func TestDoContinuesBesideDeadConnections(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFakePostgres(t, func(t *testing.T, server *fakePostgres) {
-				server.diesAt, server.refusesProbe = c.diesAt, c.refusesProbe
-				server.deaths.Store(int64(c.dead))
+				server.DiesAt, server.RefusesProbe = c.diesAt, c.refusesProbe
+				server.Deaths.Store(int64(c.dead))
 				const healthy = 20
 				ctx, cancel := context.WithCancel(t.Context())
 				var workers sync.WaitGroup
@@ -136,7 +136,7 @@ func TestGuardOverlapsRoundTrips(t *testing.T) {
 	for _, n := range []int{1, 50} {
 		t.Run(fmt.Sprint("workers=", n), func(t *testing.T) {
 			forDoAndCheck(t, func(t *testing.T, server *fakePostgres, fenced fencedCall) {
-				server.roundTrip = 10 * time.Millisecond
+				server.RoundTrip = 10 * time.Millisecond
 				startWorkers(t, 1, fenced, workFor(0)).Wait() // the first call of a Guard takes longer
 				began := time.Now()
 				startWorkers(t, n, fenced, workFor(0)).Wait()
@@ -144,7 +144,7 @@ func TestGuardOverlapsRoundTrips(t *testing.T) {
 				if strings.HasSuffix(t.Name(), "/Do") {
 					want = 2 + 2*n
 				}
-				if got := int(time.Since(began) / server.roundTrip); got != want {
+				if got := int(time.Since(began) / server.RoundTrip); got != want {
 					t.Errorf("the transactions took %d round trips, want %d", got, want)
 				}
 			})
@@ -156,10 +156,10 @@ func TestGuardOverlapsRoundTrips(t *testing.T) {
 func TestDoRecoversFromDeadPool(t *testing.T) {
 	withFakePostgres(t, func(t *testing.T, server *fakePostgres) {
 		const pooled = 10
-		server.db.SetMaxIdleConns(pooled)
+		server.DB.SetMaxIdleConns(pooled)
 		startWorkers(t, pooled, server.check, workFor(time.Millisecond)).Wait()
-		server.lacksRow.Store(true)
-		server.deaths.Store(pooled)
+		server.LacksRow.Store(true)
+		server.Deaths.Store(pooled)
 		began := time.Now()
 		startWorkers(t, 20, server.do, workFor(0)).Wait()
 		if got, want := time.Since(began), (3+pooled)*time.Second+retryPause; got > want {
@@ -182,12 +182,12 @@ func TestDoUsesFewConnectionsOfSlowDatabase(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFakePostgres(t, func(t *testing.T, server *fakePostgres) {
-				server.slowAt, server.delay, server.commitDelay = c.slowAt, c.delay, c.commitDelay
+				server.SlowAt, server.Delay, server.CommitDelay = c.slowAt, c.delay, c.commitDelay
 				defer startWorkers(t, 12, server.do, workFor(0)).Wait()
 				for range 200 {
 					time.Sleep(300 * time.Millisecond)
 					synctest.Wait()
-					if got := server.db.Stats().InUse; got > c.want {
+					if got := server.DB.Stats().InUse; got > c.want {
 						t.Fatalf("%d connections are in use, want at most %d", got, c.want)
 					}
 				}
@@ -199,7 +199,7 @@ func TestDoUsesFewConnectionsOfSlowDatabase(t *testing.T) {
 // Calls of Guard.Do outwait the lock timeout behind each other, but not behind another transaction.
 func TestDoReportsLockTimeoutOnlyBehindOtherTransactions(t *testing.T) {
 	withFakePostgres(t, func(t *testing.T, server *fakePostgres) {
-		server.lockTimeout = time.Second
+		server.LockTimeout = time.Second
 		startWorkers(t, 4, server.do, workFor(5*time.Second)).Wait()
 
 		defer startWorkers(t, 1, server.check, workFor(5*time.Second)).Wait()
@@ -215,7 +215,7 @@ func TestDoRetriesIfSettingIsRefusedWithUpdate(t *testing.T) {
 	withFakePostgres(t, func(t *testing.T, server *fakePostgres) {
 		defer startWorkers(t, 1, server.do, workFor(time.Millisecond)).Wait()
 		synctest.Wait()
-		server.refusesCheck = true
+		server.RefusesCheck = true
 		startWorkers(t, 4, server.do, workFor(time.Millisecond)).Wait()
 	})
 }
@@ -238,11 +238,11 @@ func TestDoContinuesBesideHungWork(t *testing.T) {
 // Fenced calls that wait for their turn leave connections of a small pool to other queries.
 func TestWaitingCallsLeavePoolToReads(t *testing.T) {
 	withFakePostgres(t, func(t *testing.T, server *fakePostgres) {
-		server.db.SetMaxOpenConns(4)
+		server.DB.SetMaxOpenConns(4)
 		defer startWorkers(t, 8, server.do, workFor(200*time.Millisecond)).Wait()
 		synctest.Wait()
 		began := time.Now()
-		if _, err := server.db.Exec("SELECT 1"); err != nil || time.Since(began) > 0 {
+		if _, err := server.DB.Exec("SELECT 1"); err != nil || time.Since(began) > 0 {
 			t.Errorf("a read returned %v after %v, want nil at once", err, time.Since(began))
 		}
 	})
