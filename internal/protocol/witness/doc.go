@@ -39,7 +39,8 @@
 //     no longer alone even if the write fails.
 //   - A node is alone only after its own Swap for this very term has certainly succeeded, and never
 //     because of a read. After an error the write may still happen later. So the node writes again,
-//     and the newer version makes the late write fail.
+//     and the newer version makes the late write fail. A Swap that succeeds after its context has
+//     ended counts as an error, because the cancellation may have cut short the store's replication.
 //
 // A leader's disk may be a moment behind its log (internal/storage, logtail.go). So after a power
 // cut a holder may lack an entry that the witness acknowledged. Nobody was notified of that entry:
@@ -65,6 +66,10 @@
 // The register never goes back to an earlier value. If it does, both nodes may continue alone: a
 // split brain. A node that has seen a later value notices this, and does not use the register until
 // the cell has made a new witness of it.
+//
+// A Swap with a version fails if the value was deleted. Otherwise a write that the other node's Swap
+// has overtaken could succeed after a deletion, and both nodes would be alone. The cell does not test
+// this, because it cannot delete the value or make up a version; package witnesstest does.
 //
 // No disk is rolled back or copied, and no node is recovered while the other one runs. Two checks
 // limit the harm if that happens:

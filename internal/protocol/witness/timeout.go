@@ -1,6 +1,7 @@
 package witness
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -47,10 +48,9 @@ func (p timeoutRegister) Load(ctx context.Context) ([]byte, string, error) {
 
 func (p timeoutRegister) Swap(ctx context.Context, version string, value []byte) error {
 	failed, err := callWithTimeout(ctx, p, func() error { return p.Register.Swap(ctx, version, value) })
-	if err == nil {
-		err = failed
-	}
-	return err
+	// Cancelling a write can make a store report success before the write is durable. PostgreSQL does
+	// that if the write waits for a synchronous standby. So a late success counts as no response.
+	return cmp.Or(err, failed, ctx.Err())
 }
 
 // callWithTimeout returns the result of f, or an error soon after ctx has ended.

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/raft"
 )
 
 // deaf is a witness store whose Load ignores its context and blocks until shut is closed.
@@ -47,6 +49,33 @@ func TestHangingWitnessStoreDoesNotBlockCallers(t *testing.T) {
 		synctest.Wait()
 		if _, err := look(time.Second); !errors.Is(err, ErrOther) {
 			t.Errorf("when it answers again: %v", err)
+		}
+	})
+}
+
+// unreplicatedSlot is a witness store whose Swap waits for a standby, and succeeds when it is cancelled.
+type unreplicatedSlot struct{ *slot }
+
+func (r unreplicatedSlot) Swap(ctx context.Context, version string, value []byte) error {
+	<-ctx.Done()
+	return r.slot.Swap(ctx, version, value)
+}
+
+// Neither a node nor a recovery relies on a write that the store confirms after its context has ended.
+func TestWriteThatSucceedsAfterItsContextIsUncertain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := new(slot)
+		id, err := New(r).Found(t.Context(), "cell", 1, 1, Pair(a, b))
+		if err != nil {
+			t.Fatal(err)
+		}
+		v := New(unreplicatedSlot{r})
+		if ok, _, err := v.Claim(t.Context(), id, a, 1); ok || v.Alone(id, 1) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Claim = %t, %v, want false and DeadlineExceeded", ok, err)
+		}
+		c := raft.Configuration{Servers: []raft.Server{{ID: a}, {ID: b}, {ID: id}}}
+		if err := Inherit(t.Context(), unreplicatedSlot{r}, a, c, false); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Inherit: got %v, want DeadlineExceeded", err)
 		}
 	})
 }
