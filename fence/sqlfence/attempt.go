@@ -1,0 +1,132 @@
+package sqlfence
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// lingerTime is how long an attempt may continue after its call has timed out, unless it is needed.
+const lingerTime = 5 * time.Second
+
+// errDeadTurn means that an attempt was abandoned before its work, because its connection is dead.
+var errDeadTurn = errors.New("the connection is dead")
+
+// attempt is one turn of a call of Guard.Do, and the transaction that it begins.
+//
+// The end of the call's context does not cancel the wait for the row, because a cancelled statement
+// does lasting harm. The driver closes the connection, so the next call spends its time on connecting
+// and times out too. And MySQL keeps a thread waiting for the row for each such statement.
+//
+// So the wait runs in a goroutine that owns the turn, which limits a queue to one such goroutine. It
+// hands the transaction to the call, or rolls it back if the call has left.
+type attempt struct {
+	q       *queue
+	arrived time.Time // when the call began
+
+	cancel    context.CancelFunc // of the transaction
+	tx        *sql.Tx            // nil unless the attempt has got the row
+	markEnded func()
+}
+
+// beginFunc begins a transaction and waits for the row.
+type beginFunc func(context.Context) (*sql.Tx, error)
+
+// lockRow takes over the caller's turn, and calls begin in it. If it returns nil, the caller must
+// call runWork.
+func (a *attempt) lockRow(ctx context.Context, patience time.Duration, begin beginFunc) error {
+	txCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	a.cancel = cancel
+	result := make(chan error)
+	_, leave := a.q.turns.enter(a.q.row) // later calls must find this turn, even if the caller has left
+	go func() {
+		var err error
+		if a.tx, err = a.q.beginWithProbes(txCtx, patience, begin); err == nil {
+			a.markEnded = a.q.addRecent()
+		} else {
+			cancel() // or a transaction could still reach the row, beside that of the next turn
+		}
+		<-a.q.turn
+		leave()
+		if err != nil || !a.isHopeless(ctx) {
+			select {
+			case result <- err:
+				return
+			case <-ctx.Done():
+			}
+		}
+		if err == nil {
+			a.end()
+		}
+	}()
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		go a.linger(txCtx)
+		return ctx.Err()
+	}
+}
+
+// linger cancels an attempt whose call has left, unless the attempt ends by itself. While the row is
+// locked and other calls want it, cancelling would only add another waiter in the server.
+func (a *attempt) linger(txCtx context.Context) {
+	defer a.cancel()
+	for await(txCtx, time.After(lingerTime)) {
+		isWanted := a.q.missed.Swap(false) || a.q.waiting.Load() > 0
+		if !isWanted || !a.q.rowLocked.Load() {
+			return
+		}
+	}
+}
+
+// timeLeft returns the time until the deadline of ctx, and whether the call has waited for longer.
+func (a *attempt) timeLeft(ctx context.Context) (left time.Duration, isLate bool) {
+	deadline, ok := ctx.Deadline()
+	left = time.Until(deadline)
+	return left, ok && left < time.Since(a.arrived)
+}
+
+// isHopeless reports whether the call is late, and an earlier one has timed out with as much time
+// left. In a backlog, each call gets the row just before its deadline. If each lost its connection in
+// its work, the time for connecting could keep the backlog for ever.
+func (a *attempt) isHopeless(ctx context.Context) bool {
+	left, isLate := a.timeLeft(ctx)
+	return isLate && left <= time.Duration(a.q.tooLittleTime.Load())
+}
+
+// runWork runs work in the transaction, and commits it.
+func (a *attempt) runWork(ctx context.Context, work func(*sql.Tx) error) error {
+	defer a.end()
+	defer context.AfterFunc(ctx, a.cancel)()
+	if left, isLate := a.timeLeft(ctx); isLate {
+		defer func() {
+			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+				a.q.tooLittleTime.Store(int64(left))
+			}
+		}()
+	}
+	stop := context.AfterFunc(ctx, a.markEnded) // database/sql then rolls back, even if work hangs
+	err := work(a.tx)
+	stop()
+	if err := cmp.Or(err, ctx.Err()); err != nil {
+		return err
+	}
+	err = a.tx.Commit()
+	// If a driver cancels a commit that waits for a synchronous standby, PostgreSQL reports success
+	// although the standby may lack the transaction.
+	if ctx.Err() != nil {
+		return errors.Join(fmt.Errorf("the transaction may have been committed: %w", ctx.Err()), err)
+	}
+	return err
+}
+
+// end rolls the transaction back, unless it was committed.
+func (a *attempt) end() {
+	_ = a.tx.Rollback() // a failed rollback adds nothing to the result
+	a.markEnded()
+	a.cancel()
+}

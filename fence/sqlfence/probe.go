@@ -1,0 +1,129 @@
+package sqlfence
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+)
+
+const (
+	probeInterval   = time.Second
+	probeTimeoutMax = 16 * time.Second
+	// freeProbes probes take more round trips than a turn, so a slow database does not look dead.
+	freeProbes = 6
+	// openingProbesMax limits the probes that hang in a stalled database, if the driver ignores contexts.
+	openingProbesMax = 3
+)
+
+type probeResult int
+
+const (
+	probeFailed probeResult = iota
+	probeTimedOut
+	probeLocked
+	probeFree
+)
+
+// beginWithProbes returns the result of begin, or errDeadTurn. In that case the caller must cancel
+// ctx. Nobody waits for begin then, because lib/pq ignores ctx on a dead connection.
+func (q *queue) beginWithProbes(ctx context.Context, patience time.Duration, begin beginFunc) (*sql.Tx, error) {
+	// The probes outlast ctx, because a driver that ignores it would otherwise keep the turn for ever.
+	beginning, stopProbes := context.WithCancel(context.WithoutCancel(ctx))
+	var tx *sql.Tx
+	var err error
+	go func() {
+		defer stopProbes()
+		tx, err = begin(ctx)
+	}()
+	if q.detectDeadTurn(beginning, patience) {
+		return nil, errDeadTurn
+	}
+	return tx, err
+}
+
+// detectDeadTurn reports whether probes kept finding the row free before ctx ended. The call that
+// has the turn would have got the row by then, unless its connection is dead. Time alone proves
+// nothing, because the call may be waiting for long work or for a stalled database.
+func (q *queue) detectDeadTurn(ctx context.Context, pause time.Duration) bool {
+	defer q.rowLocked.Store(false)
+	timeout, pooled := probeInterval, q.row.db.Stats().Idle
+	for free := 0; free < freeProbes; {
+		if !await(ctx, time.After(pause)) {
+			return false
+		}
+		pause = probeInterval / freeProbes
+		result := q.probeWithin(ctx, timeout)
+		q.rowLocked.Store(result == probeLocked)
+		switch {
+		case result == probeFree:
+			free++
+		case result != probeTimedOut:
+			pause = probeInterval
+		case pooled > 0: // the pool's idle connections may all be dead, so go through them quickly
+			pooled--
+		default: // each further probe opens a connection to a database that is in trouble
+			timeout = min(2*timeout, probeTimeoutMax)
+		}
+	}
+	return true
+}
+
+// probeWithin makes a probe, and returns after timeout even if the driver does not. A probe that stays
+// behind ends with its connection. It has either taken an idle connection, of which the pool has only
+// so many, or is one of openingProbesMax.
+func (q *queue) probeWithin(ctx context.Context, timeout time.Duration) probeResult {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	opens := q.row.db.Stats().Idle == 0
+	if opens {
+		select {
+		case q.turns.probes <- struct{}{}:
+		case <-ctx.Done():
+			return probeTimedOut
+		}
+	}
+	done := make(chan probeResult, 1)
+	go func() {
+		done <- q.row.probe(ctx)
+		if opens {
+			<-q.turns.probes
+		}
+	}()
+	select {
+	case result := <-done:
+		if ctx.Err() == nil {
+			return result
+		}
+	case <-ctx.Done():
+	}
+	return probeTimedOut
+}
+
+// probe checks whether the row is free. It begins no transaction, so a frozen process keeps no lock.
+func (r rowID) probe(ctx context.Context) probeResult {
+	conn, err := r.db.Conn(ctx)
+	if err != nil {
+		return probeFailed
+	}
+	defer conn.Close()
+	// Older servers lack SKIP LOCKED. SQLite refuses both clauses, but its connections cannot die.
+	for _, clause := range []string{" FOR UPDATE SKIP LOCKED", " FOR UPDATE"} {
+		err := conn.QueryRowContext(ctx, fmt.Sprintf(selectSQL, r.name)+clause).Scan(new(int64), new(int64))
+		if errors.Is(err, sql.ErrNoRows) { // the row is locked, unless it does not exist yet
+			switch _, err := readNewest(ctx, conn, r.name); {
+			case err == nil:
+				return probeLocked
+			case errors.Is(err, sql.ErrNoRows):
+				return probeFree
+			}
+			return probeFailed
+		}
+		_, _ = conn.ExecContext(ctx, "ROLLBACK") // matters only if the connection has autocommit off
+		if err == nil {
+			return probeFree
+		}
+	}
+	return probeFailed
+}
