@@ -24,6 +24,7 @@ import (
 type Entry struct {
 	term      *Term
 	limits    reachedLimits
+	taken     usage             // what the admitted commands take from the reserve
 	untracked bool              // no client caches, so write sets are not computed
 	writeSets []*cache.WriteSet // what the admitted commands change; empty if untracked
 }
@@ -113,7 +114,12 @@ func (e *Entry) Admit(raw []byte, urgent bool, had Admission) (now Admission, wa
 
 // Decided allows clients to cache the data that the entry changes again. It must not be called in
 // this term for an entry whose outcome is unknown.
-func (e *Entry) Decided() { e.term.caches.endWrites(e.untracked, e.writeSets) }
+func (e *Entry) Decided() {
+	if !e.limits.storageFull {
+		e.term.reserve.reset()
+	}
+	e.term.caches.endWrites(e.untracked, e.writeSets)
+}
 
 // Await tells the term that the caller is ready to have these delayed commands resumed.
 func (t *Term) Await(admissions []Admission) { t.caches.resumeWhenReady(admissions) }
@@ -151,9 +157,8 @@ func (e *Entry) checkLimits(raw []byte, urgent bool) wire.Outcome {
 		return wire.NoSpace
 	case (l.storageFull || l.locksFull || l.waitersFull) && isStandby(root, &c):
 		return 0
-	case l.storageFull && canGrowState(&c),
-		l.dirMayBeFull && addsToFullDir(root, &c, e.term.node.Limits.Children),
-		l.locksFull && c.Kind == command.KindLock:
+	case l.dirMayBeFull && addsToFullDir(root, &c, e.term.node.Limits.Children),
+		(l.storageFull && canGrowState(&c) || l.locksFull && c.Kind == command.KindLock) && !e.takeFromReserve(root, &c):
 		return wire.NoSpace
 	case l.sessionsFull && c.Kind == command.KindOpenSession,
 		l.waitersFull && c.Kind == command.KindLock && !c.Try:
@@ -168,9 +173,10 @@ func (e *Entry) checkLimits(raw []byte, urgent bool) wire.Outcome {
 // either.
 //
 // The exception cannot grow the state without bound. A cell whose storage is full accepts no new
-// registration, a session gets at most one more place in the queue than it has registrations, and a
-// grant only replaces the value of an election that exists. The extra place is for a command that
-// is sent again, or that overtakes the cancellation of the previous campaign.
+// registration with the RegistrationPrefix, a session gets at most one more place in the queue than
+// it has such registrations, and a grant only replaces the value of an election that exists. The
+// extra place is for a command that is sent again, or that overtakes the cancellation of the
+// previous campaign.
 func isStandby(root *state.State, c *command.Command) bool {
 	if c.Kind != command.KindLock || c.Mode != fence.Exclusive || !c.HasData {
 		return false

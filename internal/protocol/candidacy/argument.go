@@ -40,8 +40,8 @@ package candidacy
 //     without a holder for 1 s. That includes a lock-delay. The delay gives a crashed leader the time
 //     to restart and finish its probation, and the fair queue keeps it behind those who were waiting.
 //  11. A cell that has reached a limit still lets a candidate with a registration enter the queue;
-//      see
-//     isStandby in package leadership. Otherwise rule 1 would leave such a cell with one standby.
+//      see isStandby in package leadership. Otherwise rule 1 would leave such a cell with one
+//      standby. A candidate that comes later registers and campaigns from a reserve; see reserve.go.
 //
 // # Never two leaders
 //
