@@ -1,0 +1,156 @@
+package elections_test
+
+import (
+	"context"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbyhttp"
+)
+
+const neverReleased = "lost lock was never released"
+
+// loseAndRegainLocks cuts two nodes apart for longer than the lease, calls meanwhile, and returns
+// when the sessions of node 0 have resumed.
+func (s *stage) loseAndRegainLocks(meanwhile func()) {
+	s.Helper()
+	session, err := s.Cell.Node(0).Session(s.Context())
+	s.Must(err)
+	s.Cell.Partition([]int{0}, []int{1})
+	time.Sleep(15 * time.Second)
+	meanwhile()
+	time.Sleep(time.Second)
+	s.Cell.Heal()
+	for state := range session.States(s.Context()) {
+		if state == chubby.SessionActive {
+			return
+		}
+	}
+	s.Fatal("the session has expired")
+}
+
+func (s *stage) wantReturnedLockReports(warnings int, stuck bool) {
+	s.Helper()
+	if lines := s.log.with(neverReleased); len(lines) != warnings {
+		s.Errorf("the log has %q, want %d warnings", lines, warnings)
+	}
+	if got := s.Cell.Node(0).Status().Stopping; len(got) > 0 != stuck {
+		s.Errorf("Stopping is %+v, want a stuck leader: %t", got, stuck)
+	}
+}
+
+// A replica that campaigns again without Resign is warned and reported as stuck until it resigns.
+func TestCampaignBehindOwnReturnedLeadershipIsStuck(t *testing.T) {
+	run(t, "", 2, withDir, func(s *stage) {
+		node := s.Cell.Node(0)
+		own, other := chubbyhttp.Handler("", node), chubbyhttp.Handler("", s.Cell.Node(1))
+		l, err := node.Campaign(s.Context(), path, nil)
+		s.Must(err)
+		held := l.Context()
+		s.Go(func(ctx context.Context) {
+			<-held.Done()
+			_, _ = node.Campaign(ctx, path, nil)
+		})
+		s.loseAndRegainLocks(func() { s.wantReturnedLockReports(0, false) })
+		time.Sleep(29 * time.Second)
+		s.wantReturnedLockReports(0, true)
+		s.wantText(fetch(other, "/", ""), "HEALTHY")
+
+		time.Sleep(2 * time.Second)
+		s.wantReturnedLockReports(1, true)
+		s.wantText(s.log.with(neverReleased)[0], "WARN", path)
+		s.wantCode(own, "/livez?stuck=1m", http.StatusOK)
+
+		time.Sleep(30 * time.Second)
+		s.wantText(fetch(other, "/", ""), "DEGRADED", "n0 is stuck as the leader of "+path)
+		s.wantText(fetch(own, "/metrics", ""), "chubby_election_stopping_seconds"+labels+"61")
+		s.wantCode(own, "/livez?stuck=1m", http.StatusServiceUnavailable)
+		s.wantCode(chubbyhttp.Livez(node.Client), "/?stuck=1m", http.StatusServiceUnavailable)
+		s.wantCode(other, "/livez?stuck=1m", http.StatusOK)
+
+		s.Must(node.CheckSequencer(s.Context(), l.Sequencer())) // nothing has released it
+		s.Must(l.Resign(s.Context()))
+		s.wantReturnedLockReports(1, false)
+	})
+}
+
+// Only a holder that has the old context and no new one is warned, and it is stuck only if its own
+// session began to wait in the same election after the loss.
+func TestWhichReturnedLeadershipsAreReported(t *testing.T) {
+	type step func(*stage, *chubby.Leadership)
+	var (
+		ask     step = func(_ *stage, l *chubby.Leadership) { l.Context() }
+		resign  step = func(s *stage, l *chubby.Leadership) { s.Must(l.Resign(s.Context())) }
+		tryLock step = func(s *stage, _ *chubby.Leadership) { _, _ = s.Cell.Node(0).TryLock(s.Context(), path) }
+		inOrder step = func(s *stage, _ *chubby.Leadership) { s.on(0, healthy, ordered(0)) }
+		apart   step = func(s *stage, _ *chubby.Leadership) { s.startNamed("apart", healthy, nil) }
+	)
+	campaignAt := func(path string, limit time.Duration) step {
+		return func(s *stage, _ *chubby.Leadership) {
+			s.Go(func(ctx context.Context) {
+				ctx, cancel := context.WithTimeout(ctx, limit)
+				defer cancel()
+				_, _ = s.Cell.Node(0).Campaign(ctx, path, nil)
+			})
+			time.Sleep(time.Second)
+		}
+	}
+	wait := campaignAt(path, time.Hour)
+	for name, c := range map[string]struct {
+		before, during, after []step
+		warnings              int
+		stuck                 bool
+	}{
+		"never asks":           {during: []step{wait}},
+		"asks for new context": {before: []step{ask}, during: []step{wait}, after: []step{ask}},
+		"resigns":              {before: []step{ask}, during: []step{wait}, after: []step{resign}},
+		"waits elsewhere":      {before: []step{ask}, after: []step{campaignAt("/other", time.Hour), apart, tryLock}, warnings: 1},
+		"waited before":        {before: []step{ask, wait}, warnings: 1},
+		"asks during the loss": {during: []step{ask, wait}, warnings: 1, stuck: true},
+		"waits briefly":        {before: []step{ask}, after: []step{campaignAt(path, time.Second)}, warnings: 1, stuck: true},
+		"waits with Priority":  {before: []step{ask}, after: []step{inOrder}, warnings: 1, stuck: true},
+	} {
+		run(t, name, 2, withDir, func(s *stage) {
+			l, err := s.Cell.Node(0).Campaign(s.Context(), path, nil)
+			s.Must(err)
+			do := func(steps []step) {
+				for _, step := range steps {
+					step(s, l)
+				}
+			}
+			do(c.before)
+			s.loseAndRegainLocks(func() { do(c.during) })
+			do(c.after)
+			time.Sleep(35 * time.Second)
+			s.wantReturnedLockReports(c.warnings, c.stuck)
+		})
+	}
+}
+
+// The library's own use of a lock's context does not count as the program's. Of three locks that
+// return, only the plain lock whose holder has asked for its context causes a warning.
+func TestRunLeaderAndWithLockDoNotAskForContext(t *testing.T) {
+	run(t, "", 2, withDir, func(s *stage) {
+		node := s.Cell.Node(0)
+		s.Go(func(ctx context.Context) {
+			_ = node.WithLock(ctx, "/quiet", func(context.Context, *chubby.Lock) error { return healthy(ctx) })
+		})
+		terms := 0
+		s.startCalls(node.Client, func(ctx context.Context, l *chubby.Leadership) error {
+			if terms++; terms == 1 {
+				l.Context()
+			}
+			return healthy(ctx)
+		})
+		l, err := node.Lock(s.Context(), "/forgotten")
+		s.Must(err)
+		l.Context()
+		time.Sleep(time.Second)
+		s.loseAndRegainLocks(func() { s.on(0, healthy, nil) })
+		time.Sleep(35 * time.Second)
+		s.wantReturnedLockReports(1, false)
+		s.wantText(s.log.with(neverReleased)[0], "/forgotten")
+	})
+}
