@@ -1,6 +1,7 @@
 package chubbyhttp_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -76,12 +77,16 @@ func TestLeadWhileStopsWorkLast(t *testing.T) {
 	for name, c := range map[string]struct {
 		request, stopsAfter time.Duration
 		cancel, resign      bool
+		with                error // the cause of the cancellation; ErrStepDown by default
 		cause               error
 	}{
 		"handover":        {request: 2 * time.Second, cancel: true, stopsAfter: 2 * time.Second, cause: chubby.ErrStepDown},
 		"hung handler":    {request: time.Minute, cancel: true, stopsAfter: 5 * time.Second, cause: chubby.ErrStepDown},
 		"loss":            {request: time.Minute, resign: true, cause: chubby.ErrNotHeld},
 		"loss in a drain": {request: time.Minute, cancel: true, resign: true, cause: chubby.ErrNotHeld},
+		"foreign lock":    {request: time.Minute, cancel: true, with: chubby.ErrLockLost, cause: chubby.ErrLockLost},
+		"session expired": {request: time.Minute, cancel: true, with: chubby.ErrSessionExpired, cause: chubby.ErrSessionExpired},
+		"other cause":     {request: time.Minute, cancel: true, with: io.EOF, stopsAfter: 5 * time.Second, cause: io.EOF},
 		"deadline":        {request: time.Minute, stopsAfter: 10 * time.Second, cause: context.DeadlineExceeded},
 		"idle deadline":   {stopsAfter: 10 * time.Second, cause: context.DeadlineExceeded},
 	} {
@@ -123,7 +128,7 @@ func TestLeadWhileStopsWorkLast(t *testing.T) {
 				running.Go(func() { h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/", nil)) })
 				synctest.Wait()
 				if c.cancel {
-					cancel(chubby.ErrStepDown)
+					cancel(cmp.Or(c.with, chubby.ErrStepDown))
 					synctest.Wait()
 				}
 				if c.resign {
@@ -131,6 +136,65 @@ func TestLeadWhileStopsWorkLast(t *testing.T) {
 						t.Error(err)
 					}
 				}
+			})
+		})
+	}
+}
+
+// When a second lock that LeadWhile runs under ends, for whatever cause, the work and the requests
+// stop at once.
+func TestLeadWhileStopsWithSecondLock(t *testing.T) {
+	for name, c := range map[string]struct {
+		lose  func(working context.Context, node *chubby.Node, lock *chubby.Lock) error
+		cause error
+	}{
+		"MaxHold": {cause: chubby.ErrLockLost, lose: func(context.Context, *chubby.Node, *chubby.Lock) error { return nil }},
+		"Unlock": {cause: chubby.ErrNotHeld, lose: func(ctx context.Context, _ *chubby.Node, lock *chubby.Lock) error {
+			return lock.Unlock(ctx)
+		}},
+		"session closed": {cause: chubby.ErrClosed, lose: func(ctx context.Context, _ *chubby.Node, lock *chubby.Lock) error {
+			return lock.Session().Close(ctx)
+		}},
+		"lease ran out": {cause: chubby.ErrLockLost, lose: func(ctx context.Context, node *chubby.Node, lock *chubby.Lock) error {
+			return node.EndSession(context.WithoutCancel(ctx), lock.Session().ID())
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cell := chubbytest.NewCell(t, 1)
+				node := cell.Leader()
+				l, err := node.Campaign(t.Context(), "/job", []byte("n0:80"))
+				if err != nil {
+					t.Fatal(err)
+				}
+				requests := make(chan context.Context)
+				h := chubbyhttp.ToLeader(node.Client, "/job", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+					requests <- r.Context()
+					time.Sleep(time.Minute)
+				}))
+				defer h.Close()
+				var request sync.WaitGroup
+				defer request.Wait()
+				cell.Delay(time.Millisecond, time.Millisecond) // a release must wait for its response
+				_ = cell.Dial().WithLock(t.Context(), "/data", func(ctx context.Context, lock *chubby.Lock) error {
+					return h.LeadWhile(ctx, l, func(working context.Context, _ *chubby.Leadership) error {
+						synctest.Wait()
+						request.Go(func() { h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/", nil)) })
+						serving := <-requests
+						if err := c.lose(working, node, lock); err != nil {
+							t.Error(err)
+						}
+						<-ctx.Done()
+						lost := time.Now()
+						for what, ctx := range map[string]context.Context{"work": working, "request": serving} {
+							<-ctx.Done()
+							if took, cause := time.Since(lost), context.Cause(ctx); took != 0 || !errors.Is(cause, c.cause) {
+								t.Errorf("the %s stops after %v with %v, want at once with %v", what, took, cause, c.cause)
+							}
+						}
+						return nil
+					})
+				}, chubby.MaxHold(30*time.Second))
 			})
 		})
 	}
