@@ -91,11 +91,31 @@ func hangCall(s *simulation, d draw) {
 	s.stopLoad() // leave no larger backlog than a failover does
 	defer s.startLoad()
 	// A leader that watches its jobs may report progress for a while after one of them has stopped.
-	if !s.await(2*t.Watchdog+longest, noticed) {
-		s.story.advise(fmt.Sprintf("%q hangs, but the Watchdog of %s has not expired, so another goroutine still calls Progress.\n"+
-			"Give each job its own election, or call Progress only when every job has advanced; see docs/recipes.md.", c.name, t.Path))
-		s.verify()
+	limit := 2*t.Watchdog + longest
+	if s.await(limit, noticed) {
+		return
 	}
+	// A leader that feeds its worker through a bounded queue stops only when that queue is full. The load
+	// comes second, so that only a service that would fail otherwise gets its backlog.
+	if s.callCheck() != nil && s.awaitUnderFullLoad(limit, noticed) {
+		return
+	}
+	s.story.advise(explainHang(c, t, limit))
+	s.verify()
+}
+
+// explainHang returns the hint for a hang that t has not noticed within limit. The service may be
+// correct and only slower than that, so the hint also says how a test can show it.
+func explainHang(c *call, t *term, limit time.Duration) string {
+	timeout := "If the real client has a timeout, put it on the context of the Call."
+	if deadline, limited := c.ctx.Deadline(); limited {
+		timeout = fmt.Sprintf("The call's timeout of %v counts as none; if you rely on it, make it less than an hour in the test.",
+			deadline.Sub(c.began).Round(time.Second))
+	}
+	return fmt.Sprintf("%q hangs, but the Watchdog of %s has not expired, so another goroutine still calls Progress.\n"+
+		"Give each job its own election, or call Progress only when every job has advanced; see docs/recipes.md.\n"+
+		"%s\nIf the leader needs more than %v of load to notice, raise Service.Patience, or shorten its queue in the test.",
+		c.name, t.Path, timeout, limit)
 }
 
 // findSendingTerm returns the term that runs or has started the calling goroutine, whichever context the

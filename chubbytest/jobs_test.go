@@ -187,6 +187,65 @@ func TestHangExposesSharedWatchdog(t *testing.T) {
 	}
 }
 
+// queued is a service whose leader hands each unit of load to one worker, and reports progress while
+// the worker's queue has room. If drops is set, it also reports progress when the queue is full.
+func queued(size int, drops bool) func() chubbytest.Service {
+	return func() chubbytest.Service {
+		var due atomic.Int64
+		service := sweeping(func(ctx context.Context, s sweeper) error {
+			return s.lead(ctx, func(ctx context.Context, l *chubby.Leadership) error {
+				queue := make(chan struct{}, size)
+				defer close(queue)
+				go func() {
+					for range queue {
+						if ctx.Err() == nil {
+							s.sweep(ctx)
+						}
+					}
+				}()
+				due.Add(1) // for what the last leader has left
+				return eachSecond(ctx, func() {
+					for range due.Swap(0) {
+						if drops && len(queue) == size {
+							break
+						}
+						select {
+						case queue <- struct{}{}:
+						case <-ctx.Done():
+						}
+					}
+					l.Progress()
+				})
+			})
+		})()
+		soil := service.Load
+		service.Load = func(ctx context.Context) { soil(ctx); due.Add(1) }
+		return service
+	}
+}
+
+// A leader passes if it stops reporting progress when the queue of its hung worker is full.
+func TestHangFillsBoundedQueue(t *testing.T) {
+	mustPass(t, under("hang"), queued(256, false))
+}
+
+// A leader fails if it still reports progress when the queue of its hung worker is full.
+func TestHangExposesQueueThatDrops(t *testing.T) {
+	mustFail(t, under("hang"), queued(16, true), "nobody sweeps", "its own election")
+}
+
+// If a service may only be slow to notice a hang, the hint says what to change in the test.
+func TestHangHintNamesChangeToTest(t *testing.T) {
+	t.Run("long queue", func(t *testing.T) {
+		mustFail(t, under("hang"), queued(10_000, false),
+			"put it on the context of the Call", "more than 56s of load", "raise Service.Patience", "shorten its queue")
+	})
+	t.Run("timeout of an hour", func(t *testing.T) {
+		round := func(ctx context.Context, s sweeper, _ *chubby.Leadership) { s.sweepWithin(ctx, time.Hour) }
+		mustFail(t, under("hang"), hidden(round), "timeout of 1h0m0s", "less than an hour")
+	})
+}
+
 // A service passes if it recovers from a hung call, or if no Watchdog is meant to watch that call.
 func TestHangSparesCorrectServices(t *testing.T) {
 	for name, setup := range map[string]func() chubbytest.Service{

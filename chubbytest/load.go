@@ -45,6 +45,21 @@ func (s *simulation) startLoad() {
 	})
 }
 
+// awaitUnderFullLoad is await with a load that does not slow down. The load must be stopped before, and
+// is stopped afterwards.
+func (s *simulation) awaitUnderFullLoad(limit time.Duration, done func() bool) bool {
+	const burstTime = loadBurst * loadInterval
+	for left := limit; left > 0; left -= burstTime {
+		s.startLoad()
+		isDone := s.await(min(left, burstTime), done)
+		s.stopLoad()
+		if isDone {
+			return true
+		}
+	}
+	return false
+}
+
 func (l *load) spawn(f func()) {
 	l.running.Add(1)
 	go func() {
