@@ -20,9 +20,11 @@ import (
 // RecvMsg and SendMsg ignore the handler's context, and gRPC interrupts them only when the
 // interceptors have returned. So handle runs in a goroutine. If handle is waiting for the client
 // when the term is over, serveStream returns without it. Lead waits for that goroutine.
-func serveStream(t *serving.Term, s grpc.ServerStream, handle func(grpc.ServerStream) error) error {
+func serveStream(
+	t *serving.Term, s grpc.ServerStream, info *grpc.StreamServerInfo, handle func(grpc.ServerStream) error,
+) error {
 	ctx, release := t.Context(s.Context())
-	termStream := &serverStream{ServerStream: s, ctx: ctx, term: t}
+	termStream := &serverStream{ServerStream: s, ctx: &handlerContext{Context: ctx, term: t}, term: t}
 	var result struct {
 		err      error
 		panicked any
@@ -41,6 +43,10 @@ func serveStream(t *serving.Term, s grpc.ServerStream, handle func(grpc.ServerSt
 		// This error remains if the handler calls runtime.Goexit.
 		result.err = status.Error(codes.Internal, "the handler has not returned")
 		result.err = handle(termStream)
+		complete := result.err == nil && !info.IsServerStream && termStream.sent.Load() // its one response
+		if !complete && termStream.ctx.isCutOff(result.err) {
+			result.err = termStream.ctx.reportCutOff(result.err)
+		}
 	}()
 	select {
 	case <-returned:
@@ -60,8 +66,9 @@ func serveStream(t *serving.Term, s grpc.ServerStream, handle func(grpc.ServerSt
 // serverStream is a stream that receives and sends nothing after its term is over.
 type serverStream struct {
 	grpc.ServerStream
-	ctx       context.Context
+	ctx       *handlerContext
 	term      *serving.Term
+	sent      atomic.Bool  // a SendMsg has succeeded
 	transfers atomic.Int32 // the number of RecvMsg and SendMsg calls in progress
 }
 
@@ -69,6 +76,7 @@ func (s *serverStream) Context() context.Context { return s.ctx }
 
 func (s *serverStream) checkTerm() error {
 	if cause := s.term.Err(); cause != nil {
+		s.ctx.refused.Store(true)
 		return status.Errorf(codes.Unavailable, "this server leads no more; open the stream again: %v", cause)
 	}
 	return nil
@@ -83,7 +91,13 @@ func (s *serverStream) transferMessage(op func(any) error, m any) error {
 	return op(m)
 }
 
-func (s *serverStream) SendMsg(m any) error { return s.transferMessage(s.ServerStream.SendMsg, m) }
+func (s *serverStream) SendMsg(m any) error {
+	err := s.transferMessage(s.ServerStream.SendMsg, m)
+	if err == nil {
+		s.sent.Store(true)
+	}
+	return err
+}
 
 func (s *serverStream) RecvMsg(m any) error {
 	err := s.transferMessage(s.ServerStream.RecvMsg, m)
