@@ -2,6 +2,7 @@ package queues
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"io"
 	"net/http"
@@ -11,10 +12,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbyhttp"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/fence/sqlfence"
+	"github.com/chubbygo/chubby/internal/test/fakesql"
 	"github.com/chubbygo/chubby/recipes"
 )
 
@@ -114,5 +118,21 @@ func openToLeader(t *testing.T, cell *chubbytest.Cell, client *chubby.Client) ca
 			return fmt.Errorf("status %d: %s", response.Code, response.Body)
 		}
 		return nil
+	}
+}
+
+// openSQLFence makes transactions under a lock that client holds. Connecting to the database takes
+// longer than the gap between two calls, so each closed connection lengthens the queue.
+func openSQLFence(t *testing.T, _ *chubbytest.Cell, client *chubby.Client) call {
+	l, err := client.Lock(t.Context(), "/payer")
+	must(t, err)
+	server := fakesql.New(t)
+	server.RoundTrip, server.ConnectTime = 10*time.Millisecond, 200*time.Millisecond
+	guard := sqlfence.NewPostgres(l.Sequencer().Cell, l.Path(), 10*time.Second)
+	return func(ctx context.Context, work func(context.Context) error) error {
+		if err := l.GoneReason(); err != nil {
+			return err
+		}
+		return guard.Do(ctx, server.DB, l.Sequencer(), func(*sql.Tx) error { return work(ctx) })
 	}
 }

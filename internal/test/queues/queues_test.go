@@ -31,6 +31,7 @@ var queues = []queue{
 	{name: "RLock", open: openRLock, callers: 8, work: 50 * time.Millisecond},
 	{name: "Semaphore", open: openSemaphore, callers: permits, work: 400 * time.Millisecond},
 	{name: "ToLeader", open: openToLeader, callers: 2 * handlerSlots, work: 100 * time.Millisecond},
+	{name: "sqlfence.Do", open: openSQLFence, callers: 8, work: 10 * time.Millisecond},
 }
 
 // A disturbance returns when it has ended.
