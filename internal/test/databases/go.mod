@@ -8,6 +8,7 @@ require (
 	github.com/chubbygo/chubby v0.0.0-00010101000000-000000000000
 	github.com/go-sql-driver/mysql v1.11.0
 	github.com/jackc/pgx/v5 v5.13.0
+	github.com/lib/pq v1.12.3
 	modernc.org/sqlite v1.64.0
 )
 

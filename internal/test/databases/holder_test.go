@@ -38,6 +38,22 @@ func (s *server) createDatabase(t testing.TB) *database {
 	return d
 }
 
+// countSessions returns how many connections to the database the server has.
+func (d *database) countSessions(t testing.TB) (n int) {
+	query := "SELECT count(*) FROM information_schema.processlist WHERE db = '%s'"
+	if d.isPostgres() {
+		query = "SELECT count(*) FROM pg_stat_activity WHERE datname = '%s'"
+	}
+	must(t, d.admin.QueryRow(fmt.Sprintf(query, d.name)).Scan(&n))
+	return n
+}
+
+// isWaitingFor returns a condition that holds while a session of PostgreSQL has this wait event.
+func (d *database) isWaitingFor(event string) func() bool {
+	const query = "SELECT 1 FROM pg_stat_activity WHERE datname = $1 AND wait_event = $2"
+	return func() bool { return d.db.QueryRow(query, d.name, event).Scan(new(int)) == nil }
+}
+
 // holder is a process that holds the lock, or believes so.
 type holder struct {
 	db      *sql.DB
@@ -45,14 +61,21 @@ type holder struct {
 	guard   *sqlfence.Guard
 	token   fence.Sequencer
 	commits atomic.Int64
+
+	connectionsMax int
 }
 
 func (d *database) newHolder(t testing.TB, generation uint64, limits timeouts) *holder {
 	h := &holder{
 		guard: sqlfence.New("test", "/payer"),
 		token: fence.Sequencer{Cell: "test", Path: "/payer", Mode: fence.Exclusive, Epoch: 1, Generation: generation},
+		// A Guard needs one connection for the work, one for the turn and one for probes.
+		connectionsMax: 3,
 	}
-	if d.driver == "pgx" {
+	if d.driver == "postgres" {
+		h.connectionsMax = 5 // lib/pq keeps the connection of a probe that has timed out
+	}
+	if d.isPostgres() {
 		h.guard = sqlfence.NewPostgres("test", "/payer", limits.idle)
 	}
 	dir := d.dir
@@ -79,6 +102,13 @@ func (h *holder) write(ctx context.Context, beforeCommit func()) error {
 		h.commits.Add(1)
 	}
 	return err
+}
+
+// writeWithin is write with a timeout.
+func (h *holder) writeWithin(t testing.TB, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+	return h.write(ctx, nil)
 }
 
 // startWrites starts n concurrent writes. wait returns the first error.
@@ -113,16 +143,15 @@ func (h *holder) startBlockedWrites(t testing.TB, n int) (release func() error) 
 	return func() error { unblock(); return wait() }
 }
 
-// checkConnections watches the pool for a while: a Guard needs one connection for the work, one for
-// the turn and one for probes.
+// checkConnections watches the pool for a while.
 func (h *holder) checkConnections(t testing.TB, d time.Duration) {
 	t.Helper()
 	peak := 0
 	for began := time.Now(); time.Since(began) < d; time.Sleep(20 * time.Millisecond) {
 		peak = max(peak, h.db.Stats().InUse)
 	}
-	if peak > 3 {
-		t.Errorf("%d connections were in use, want at most 3", peak)
+	if peak > h.connectionsMax {
+		t.Errorf("%d connections were in use, want at most %d", peak, h.connectionsMax)
 	}
 }
 

@@ -8,7 +8,9 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"math/rand/v2"
 	"regexp"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -16,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/chubbygo/chubby/contrib/witness/sqlwitness"
 	"github.com/chubbygo/chubby/fence"
 )
 
@@ -47,7 +50,14 @@ var scenarios = []struct {
 	{"dead at the fence", true, killConnectionAt("UPDATE CHUBBY_FENCE")},
 	{"dead at work", true, killConnectionAt("UPDATE LEDGER")},
 	{"dead at commit", true, killConnectionAt("COMMIT")},
-	{"dead pool", true, killPool},
+	{"two dead idle connections", true, killIdleConnections(2, 0)},
+	{"dead pool", true, killIdleConnections(4, 4)},
+
+	// Calls that time out do no lasting harm.
+	{"timeouts behind a slow transaction", true, recoverFromTimeouts},
+	{"timeouts of one caller", true, timeOutBehindOtherProcess(1)},
+	{"timeouts of many callers", true, timeOutBehindOtherProcess(20)},
+	{"timeout while the standby is missing", true, timeOutWithoutStandby},
 }
 
 // Guard.Do keeps its promises in each real database.
@@ -179,13 +189,8 @@ func freezeHolder(t *testing.T, d *database) {
 }
 
 func disconnectInStatement(t *testing.T, d *database) {
-	if d.driver != "pgx" {
+	if !d.isPostgres() {
 		t.Skip("only PostgreSQL checks for its client during a statement")
-	}
-	isWaitingFor := func(event string) func() bool {
-		return func() bool {
-			return d.db.QueryRow("SELECT 1 FROM pg_stat_activity WHERE datname = $1 AND wait_event = $2", d.name, event).Scan(new(int)) == nil
-		}
 	}
 	former, next := d.newHolder(t, 1, patient), d.newHolder(t, 2, patient)
 	release := former.startBlockedWrites(t, 1) // so the next call sends its settings together with the UPDATE
@@ -195,9 +200,9 @@ func disconnectInStatement(t *testing.T, d *database) {
 			return err
 		})
 	})
-	waitFor(t, "the second transaction", isWaitingFor("transactionid"))
+	waitFor(t, "the second transaction", d.isWaitingFor("transactionid"))
 	must(t, release())
-	waitFor(t, "the long statement", isWaitingFor("PgSleep"))
+	waitFor(t, "the long statement", d.isWaitingFor("PgSleep"))
 	former.proxy.disconnect()
 	must(t, next.write(t.Context(), nil))
 }
@@ -218,24 +223,117 @@ func killConnectionAt(statement string) func(*testing.T, *database) {
 	}
 }
 
-func killPool(t *testing.T, d *database) {
+// killIdleConnections kills n connections of a pool that may open poolSize, or any number if that is 0.
+func killIdleConnections(n, poolSize int) func(*testing.T, *database) {
+	return func(t *testing.T, d *database) {
+		h := d.newHolder(t, 1, patient)
+		h.db.SetMaxOpenConns(poolSize)
+		if poolSize > 0 && d.driver == "postgres" {
+			h.db.SetMaxOpenConns(poolSize + 1) // lib/pq keeps dead connections, so the Guard needs a spare one
+		}
+		h.db.SetMaxIdleConns(n)
+		conns := make([]*sql.Conn, n)
+		for i := range conns {
+			var err error
+			conns[i], err = h.db.Conn(t.Context())
+			must(t, err)
+		}
+		for _, conn := range conns {
+			must(t, conn.Close())
+		}
+		h.proxy.inject(func(conn int64, _ string) bool { return conn <= int64(n) })
+		wait := h.startWrites(t, 20, nil)
+		waitFor(t, "the first write", func() bool { return h.commits.Load() > 0 })
+		must(t, wait())
+		d.checkLedger(t, h)
+	}
+}
+
+func recoverFromTimeouts(t *testing.T, d *database) {
+	const gap = 250 * time.Millisecond // even a busy machine serves calls at this rate
 	h := d.newHolder(t, 1, patient)
-	conns := make([]*sql.Conn, 4)
-	h.db.SetMaxOpenConns(len(conns))
-	h.db.SetMaxIdleConns(len(conns))
-	for i := range conns {
-		var err error
-		conns[i], err = h.db.Conn(t.Context())
+	var connected sync.Map
+	h.proxy.inject(func(conn int64, _ string) bool {
+		if _, isOld := connected.LoadOrStore(conn, true); !isOld {
+			time.Sleep(3 * gap) // as for TLS and a password
+		}
+		return false
+	})
+	release := h.startBlockedWrites(t, 1)
+	var failures, successesInRow atomic.Int64
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	calls.Go(func() {
+		for ; ctx.Err() == nil; time.Sleep(gap) {
+			calls.Go(func() {
+				if h.writeWithin(t, 12*gap) == nil {
+					successesInRow.Add(1)
+				} else {
+					failures.Add(1)
+					successesInRow.Store(0)
+				}
+			})
+		}
+	})
+	waitFor(t, "calls to time out", func() bool { return failures.Load() >= 5 })
+	must(t, release())
+	waitFor(t, "calls to succeed again", func() bool { return successesInRow.Load() >= 12 })
+}
+
+func timeOutBehindOtherProcess(callers int) func(*testing.T, *database) {
+	return func(t *testing.T, d *database) {
+		former, next := d.newHolder(t, 1, patient), d.newHolder(t, 2, patient)
+		release := former.startBlockedWrites(t, 1)
+		must(t, next.db.Ping())
+		before := d.countSessions(t)
+		must(t, startCallers(t, callers, func() error {
+			for range 40 {
+				if err := next.writeWithin(t, 100*time.Millisecond+rand.N(100*time.Millisecond)); err == nil {
+					return errors.New("a call has succeeded while the row was locked")
+				}
+			}
+			return nil
+		})())
+		if got := d.countSessions(t) - before; got > 8 {
+			t.Errorf("the server has %d more connections, want at most 8", got)
+		}
+		must(t, release())
+		must(t, next.write(t.Context(), nil))
+		d.checkLedger(t, former, next)
+	}
+}
+
+// timeOutWithoutStandby cancels writes that wait for a synchronous standby. PostgreSQL reports their
+// success, although a failover would lose them.
+func timeOutWithoutStandby(t *testing.T, d *database) {
+	if !d.isPostgres() {
+		t.Skip("only PostgreSQL is set up with a standby")
+	}
+	h := d.newHolder(t, 1, patient)
+	must(t, h.write(t.Context(), nil)) // adds the row
+	for _, statement := range []string{sqlwitness.Schema, "ALTER DATABASE " + d.name + " SET synchronous_commit = on"} {
+		_, err := d.db.Exec(statement)
 		must(t, err)
 	}
-	for _, conn := range conns {
-		must(t, conn.Close())
+	h = d.newHolder(t, 1, patient) // only new connections get the setting
+	register, err := sqlwitness.New(h.db, "orders")
+	must(t, err)
+	defer register.Close()
+	for name, write := range map[string]func(context.Context) error{
+		"Do":   func(ctx context.Context) error { return h.write(ctx, nil) },
+		"Swap": func(ctx context.Context) error { return register.Swap(ctx, "", []byte("value")) },
+	} {
+		ctx, cancel := context.WithCancel(t.Context())
+		wait := startCallers(t, 1, func() error { return write(ctx) })
+		waitFor(t, "the wait for the standby", d.isWaitingFor("SyncRep"))
+		cancel()
+		if wait() == nil {
+			t.Errorf("%s reports a write as done that the standby lacks", name)
+		}
+		waitFor(t, "the cancellation", func() bool { return !d.isWaitingFor("SyncRep")() })
 	}
-	h.proxy.inject(func(conn int64, _ string) bool { return conn <= int64(len(conns)) })
-	wait := h.startWrites(t, 20, nil)
-	waitFor(t, "the first write", func() bool { return h.commits.Load() > 0 })
-	must(t, wait())
-	d.checkLedger(t, h)
 }
 
 // BenchmarkDo measures the rate of one-statement transactions from 16 callers, without fsync.

@@ -4,11 +4,13 @@ package databases
 
 import (
 	"database/sql"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -16,13 +18,17 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 	_ "github.com/jackc/pgx/v5/stdlib"
+	_ "github.com/lib/pq"
 	_ "modernc.org/sqlite"
 )
 
 const (
-	socketName = ".s.PGSQL.5432" // PostgreSQL insists on this name, and MariaDB takes any
+	socketName = ".s.PGSQL.5432" // PostgreSQL insists on this name, and the others take any
 	nobody     = 65534           // the servers refuse to run as root
 )
+
+// The path is a flag, because MariaDB installs a program of the same name.
+var mysqld = flag.String("mysqld", "", "the `path` of MySQL's server; without it, MySQL is skipped")
 
 // server is a running database server, or a directory for SQLite's files.
 type server struct {
@@ -32,6 +38,8 @@ type server struct {
 	// source returns the data source name for a database whose socket or file is in dir.
 	source func(dir, database string, limits timeouts) string
 }
+
+func (s *server) isPostgres() bool { return s.driver == "pgx" || s.driver == "postgres" }
 
 // timeouts has the limits of a client's transactions, in whole seconds.
 type timeouts struct{ idle, lock time.Duration }
@@ -43,33 +51,63 @@ var servers = []struct {
 	name  string
 	start func(testing.TB) *server
 }{
-	{"postgres", startPostgres},
+	{"postgres-pgx", func(t testing.TB) *server { return startPostgres(t, "pgx") }},
+	{"postgres-pq", func(t testing.TB) *server { return startPostgres(t, "postgres") }},
 	{"mariadb", startMariaDB},
+	{"mysql", startMySQL},
 	{"sqlite", func(t testing.TB) *server { return prepareSQLite(t, "deferred") }},
 	{"sqlite-immediate", func(t testing.TB) *server { return prepareSQLite(t, "immediate") }},
 }
 
-func startPostgres(t testing.TB) *server {
-	s := &server{driver: "pgx", dir: makeDir(t), source: func(dir, database string, limits timeouts) string {
-		return fmt.Sprintf("host=%s port=5432 user=postgres dbname=%s lock_timeout=%d", dir, database, limits.lock.Milliseconds())
+func startPostgres(t testing.TB, driver string) *server {
+	s := &server{driver: driver, dir: makeDir(t), source: func(dir, database string, limits timeouts) string {
+		return fmt.Sprintf("host=%s port=5432 sslmode=disable user=postgres dbname=%s lock_timeout=%d",
+			dir, database, limits.lock.Milliseconds())
 	}}
 	if out, err := s.command(t, "initdb", "-D", "data", "-U", "postgres", "-A", "trust", "--no-sync", "--no-locale").CombinedOutput(); err != nil {
 		t.Fatalf("initdb: %v\n%s", err, out)
 	}
-	s.run(t, s.command(t, "postgres", "-D", "data", "-k", s.dir, "-p", "5432", "-h", "", "-F", "-N", "200"), syscall.SIGQUIT, "postgres")
+	// The standby does not exist, so a scenario that turns synchronous_commit on waits for it.
+	s.run(t, s.command(t, "postgres", "-D", "data", "-k", s.dir, "-p", "5432", "-h", "", "-F", "-N", "200",
+		"--synchronous_standby_names=standby", "--synchronous_commit=local"), syscall.SIGQUIT, "postgres")
 	return s
 }
 
 func startMariaDB(t testing.TB) *server {
-	must(t, mysql.SetLogger(new(mysql.NopLogger))) // the scenarios break connections on purpose
-	s := &server{driver: "mysql", dir: makeDir(t), source: func(dir, database string, limits timeouts) string {
-		return fmt.Sprintf("root@unix(%s/%s)/%s?idle_transaction_timeout=%.0f&innodb_lock_wait_timeout=%.0f",
-			dir, socketName, database, limits.idle.Seconds(), limits.lock.Seconds())
-	}}
+	s := prepareMySQLDriver(t, "idle_transaction_timeout")
 	// Without accounts, the server starts in an empty directory. Only its owner can reach the socket.
 	s.run(t, s.command(t, "mariadbd", "--no-defaults", "--skip-grant-tables", "--skip-networking", "--connect-timeout=60",
 		"--innodb-flush-log-at-trx-commit=0", "--datadir="+s.dir, "--socket="+filepath.Join(s.dir, socketName)), syscall.SIGKILL, "")
 	return s
+}
+
+func startMySQL(t testing.TB) *server {
+	if *mysqld == "" {
+		t.Skip("needs -mysqld")
+	}
+	s := prepareMySQLDriver(t, "wait_timeout")
+	command := func(args ...string) *exec.Cmd {
+		return s.command(t, *mysqld, append([]string{"--no-defaults", "--datadir=" + filepath.Join(s.dir, "data"),
+			"--skip-log-bin", "--innodb-flush-log-at-trx-commit=0", "--innodb-flush-method=nosync"}, args...)...)
+	}
+	if out, err := command("--initialize-insecure").CombinedOutput(); err != nil {
+		t.Fatalf("mysqld --initialize-insecure: %v\n%s", err, out)
+	}
+	s.run(t, command("--skip-networking", "--mysqlx=off", "--performance-schema=off", "--connect-timeout=60",
+		"--socket="+filepath.Join(s.dir, socketName)), syscall.SIGKILL, "")
+	return s
+}
+
+// silenceMySQLDriver turns the driver's log off, because the scenarios break connections on purpose.
+var silenceMySQLDriver = sync.OnceValue(func() error { return mysql.SetLogger(new(mysql.NopLogger)) })
+
+// prepareMySQLDriver returns a server that has not started. idleSetting names its idle timeout.
+func prepareMySQLDriver(t testing.TB, idleSetting string) *server {
+	must(t, silenceMySQLDriver())
+	return &server{driver: "mysql", dir: makeDir(t), source: func(dir, database string, limits timeouts) string {
+		return fmt.Sprintf("root@unix(%s/%s)/%s?%s=%.0f&innodb_lock_wait_timeout=%.0f",
+			dir, socketName, database, idleSetting, limits.idle.Seconds(), limits.lock.Seconds())
+	}}
 }
 
 func prepareSQLite(t testing.TB, txlock string) *server {
