@@ -129,6 +129,46 @@ func TestCountDownLatchFaults(t *testing.T) {
 	})
 }
 
+// Every call of Wait returns although the latch is reset as soon as it has opened.
+func TestCountDownLatchResetAtOnce(t *testing.T) {
+	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
+		ctx, leader := within(t, time.Minute), cell.Leader()
+		own := latch(t, leader, 2)
+		follower, _ := others(cell.Index(leader))
+		remote, err := recipes.NewCountDownLatch(cell.Dial(), "/svc/latch", 2)
+		must(t, err)
+		cell.Delay(10*time.Millisecond, 10*time.Millisecond)
+		must(t, own.CountDown(ctx, "a"))
+		waits := []<-chan error{running(t, latch(t, cell.Node(follower), 2).Wait), running(t, remote.Wait)}
+		must(t, own.CountDown(ctx, "b"))
+		must(t, own.Reset(ctx))
+		for _, done := range waits {
+			must(t, <-done)
+		}
+	})
+}
+
+// Wait returns if the latch opens and is reset after its watch has begun, but before it has read the names.
+func TestCountDownLatchResetBeforeFirstRead(t *testing.T) {
+	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
+		ctx, leader := within(t, time.Minute), cell.Leader()
+		follower, _ := others(cell.Index(leader))
+		own, waiting := latch(t, leader, 2), latch(t, cell.Node(follower), 2)
+		must(t, own.CountDown(ctx, "a"))
+		cell.Delay(10*time.Millisecond, 10*time.Millisecond)
+		done := make(chan error, 1)
+		go func() { done <- waiting.Wait(ctx) }()
+		for cell.Node(follower).Status().Watchers == 0 {
+			time.Sleep(time.Millisecond)
+		}
+		cell.Partition([]int{follower})
+		must(t, own.CountDown(ctx, "b"))
+		must(t, own.Reset(ctx))
+		cell.Heal()
+		must(t, <-done)
+	})
+}
+
 func ExampleCountDownLatch() {
 	node, err := chubby.Open(chubby.Options{}) // a cell of one, in memory
 	if err != nil {
