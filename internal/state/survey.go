@@ -61,7 +61,7 @@ func (s *State) Survey(search string) Survey {
 			return true
 		}
 		if s.guarded {
-			if name := s.reader(path); name != list {
+			if name, _ := s.reader(path); name != list {
 				list = name
 				readable, _ = s.listed(name, everybody)
 			}

@@ -3,9 +3,11 @@ package server
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"time"
 
+	"github.com/chubbygo/chubby/internal/base/fault"
 	"github.com/chubbygo/chubby/internal/node/member"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/state/watch"
@@ -44,6 +46,11 @@ func (s *watchSource) firstPart(ctx context.Context) (part []byte, more bool, er
 func (s *watchSource) nextPart(ctx context.Context, _ partCall) (part []byte, more bool, err error) {
 	c := s.conn
 	answer, err := c.collectEvents(ctx, s.watch)
+	if errors.Is(err, fault.ErrPermission) {
+		// A client of an older release ends its watch only for ErrLagged. After any other error it
+		// registers again at the same revision, which may fail in the same way forever.
+		err = fmt.Errorf("%w: %w", err, fault.ErrLagged)
+	}
 	if err != nil {
 		return nil, false, err
 	}
