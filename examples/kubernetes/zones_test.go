@@ -28,19 +28,40 @@ func TestManifestsPassZone(t *testing.T) {
 	}
 }
 
-// Both Kubernetes manifests ask to spread pods over zones and machines only as a preference, so
-// that machines without a zone label remain usable.
+// Both Kubernetes manifests ask to spread pods over zones only as a preference, so that machines
+// without a zone label remain usable.
 func TestManifestsSpreadWithoutZoneLabels(t *testing.T) {
-	constraint := regexp.MustCompile(`maxSkew: 1, topologyKey: (\S+), whenUnsatisfiable: (\w+)`)
-	antiAffinity := regexp.MustCompile(`podAntiAffinity:.*\n\s*preferredDuring\w+:\n.*topologyKey: kubernetes.io/hostname`)
 	for _, file := range []string{statefulSet, deployment} {
-		text := manifest(t, file)
-		got := constraint.FindAllStringSubmatch(text, -1)
-		if len(got) != 1 || got[0][1] != "topology.kubernetes.io/zone" || got[0][2] != "ScheduleAnyway" {
-			t.Errorf("%s: got the constraints %q, want only one, for zones and with ScheduleAnyway", file, got)
-		}
-		if !antiAffinity.MatchString(text) {
-			t.Errorf("%s has no preferred anti-affinity for machines", file)
+		got := constraint(t, file, "topology.kubernetes.io/zone")
+		if !strings.Contains(got, "whenUnsatisfiable: ScheduleAnyway") {
+			t.Errorf("%s: got the constraint %q for zones, want ScheduleAnyway", file, got)
 		}
 	}
+}
+
+// The Deployment requires the pods of each version to spread over the machines that can take pods.
+func TestDeploymentSpreadsEachVersionOverMachines(t *testing.T) {
+	got := constraint(t, deployment, "kubernetes.io/hostname")
+	for _, want := range []string{"maxSkew: 1\n", "DoNotSchedule", "nodeTaintsPolicy: Honor", "- pod-template-hash"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("the constraint for machines lacks %q:\n%s", want, got)
+		}
+	}
+}
+
+// The StatefulSet only prefers separate machines, so that a pod can run where its volume is.
+func TestStatefulSetPrefersSeparateMachines(t *testing.T) {
+	antiAffinity := regexp.MustCompile(`podAntiAffinity:\s+preferredDuring\w+:\n.*\n.*\s+topologyKey: kubernetes.io/hostname`)
+	if !antiAffinity.MatchString(manifest(t, statefulSet)) {
+		t.Error("there is no preferred anti-affinity for machines")
+	}
+	if got := constraint(t, statefulSet, "kubernetes.io/hostname"); got != "" {
+		t.Errorf("got the constraint %q for machines, want none", got)
+	}
+}
+
+// constraint returns a manifest's topology spread constraint with this key, or "" if it has none.
+func constraint(t *testing.T, file, key string) string {
+	t.Helper()
+	return regexp.MustCompile(`- topologyKey: ` + regexp.QuoteMeta(key) + `\n( {8}.*\n)*`).FindString(manifest(t, file))
 }
