@@ -270,6 +270,13 @@ func TestStartupSparesNeededSurvivor(t *testing.T) {
 		}
 		return err
 	}
+	setACL := func(ctx context.Context, pods []rolloutPod) error {
+		_, err := pods[0].SetACL(ctx, "/", chubby.ACLNames{Read: "pods", Write: "pods", ChangeACL: "pods"})
+		if err == nil {
+			_, err = pods[0].Set(ctx, "/acl/pods", []byte("*"))
+		}
+		return err
+	}
 	for _, c := range []struct {
 		name           string
 		old, new       func(*chubby.Options)
@@ -280,6 +287,7 @@ func TestStartupSparesNeededSurvivor(t *testing.T) {
 		{name: "KeepKeys", old: keepKeys, new: plain},
 		{name: "KeepKeys on the new pod", old: plain, new: keepKeys},
 		{name: "lock-delay", old: plain, new: plain, prepare: holdLock},
+		{name: "access control", old: plain, new: plain, prepare: setACL},
 		{name: "nothing to inherit", old: plain, new: plain, passes: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
