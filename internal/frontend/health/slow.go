@@ -32,7 +32,7 @@ func (s *survey) findSlowAnswers() []Finding {
 		nearLimit = nearLimit || n.Slow.NearLimit
 		if n.Slow.Cause == chubby.SlowProcess {
 			starved = append(starved, n.ID)
-		} else if n.SlowestWrite >= slowest/4 {
+		} else if n.SlowestWrite >= slowest/4 && !isReplica(n) {
 			slowDisks = append(slowDisks, n.ID)
 		}
 	}

@@ -21,6 +21,7 @@ func TestSlowResponsesAreBlamedOnTheirCause(t *testing.T) {
 	}{
 		{"line", func(*fixture) {}, Healthy, "none is overloaded or has a slow disk", "raise HeartbeatTimeout"},
 		{"disk", func(f *fixture) { f.status(1).SlowestWrite = 300 * time.Millisecond }, Healthy, "has a slow disk", "a faster disk"},
+		{"no disk", func(f *fixture) { f.expect(3).status(1).SlowestWrite = 3 * time.Second }, Healthy, "none is", "being paused"},
 		{"busy", func(f *fixture) { f.status(1).Slow = starved }, Degraded, "is short of CPU", "Dial"},
 		{"too busy to elect", func(f *fixture) {
 			for i := range 3 {
