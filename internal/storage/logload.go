@@ -82,41 +82,62 @@ func (l *logStore) load() error {
 // snapshot's last entry has another term in the log.
 func (l *logStore) scanEntries(first, last, snap, snapTerm uint64) (begins uint64, disagrees bool, err error) {
 	begins = first
-	var e raft.Log
+	next := first
 	var term uint64
-	for i := first; i <= last; i++ {
+	accept := func(index uint64, e *raft.Log, chain uint64) error {
 		before := &l.chain
-		if i == begins {
+		if next == begins {
 			before = nil
 		}
-		chain, err := l.verifyEntry(i, &e, before, term)
-		if err != nil && (i < snap || i == snap && l.store.config.Lossy) {
-			l.store.config.Logger.Warn("leaving out the beginning of the log, which a snapshot covers",
-				"first", begins, "last", i, "err", err)
-			begins, l.sizes, l.bytes = i+1, nil, 0
-			continue
+		if index != next {
+			return damagedf(LogFileName, "entry %d is missing", next)
 		}
-		if err != nil {
-			return begins, disagrees, err
+		if err := l.verifyEntry(e, chain, before, term); err != nil {
+			return err
 		}
 		term, l.chain = e.Term, chain
-		disagrees = disagrees || i == snap && term != snapTerm
-		size := entryBytes(&e)
+		disagrees = disagrees || index == snap && term != snapTerm
+		size := entryBytes(e)
 		l.sizes = append(l.sizes, size)
 		l.bytes += int64(size)
+		next++
+		return nil
+	}
+	// The quick pass only accepts entries. If it fails, the loop below reads the same entry again,
+	// and decides what the damage means.
+	_ = l.store.visitStoredEntries(func(index uint64, e *raft.Log) error {
+		chain, err := checkStoredSum(index, e)
+		if err != nil {
+			return err
+		}
+		return accept(index, e, chain)
+	})
+	var e raft.Log
+	for next <= last {
+		chain, err := l.readWatched(next, &e)
+		if errors.Is(err, raft.ErrLogNotFound) {
+			err = damagedf(LogFileName, "entry %d is missing", next)
+		} else if err == nil {
+			err = accept(next, &e, chain)
+		}
+		if err != nil && (next < snap || next == snap && l.store.config.Lossy) {
+			l.store.config.Logger.Warn("leaving out the beginning of the log, which a snapshot covers",
+				"first", begins, "last", next, "err", err)
+			next++
+			begins, l.sizes, l.bytes = next, nil, 0
+		} else if err != nil {
+			return begins, disagrees, err
+		}
 	}
 	return begins, disagrees, nil
 }
 
-// verifyEntry reads entry i of the file. It checks the entry against the previous entry's term and
-// chain checksum (unless before is nil), against the mark, and against the current term.
-func (l *logStore) verifyEntry(i uint64, e *raft.Log, before *uint64, term uint64) (chain uint64, err error) {
-	chain, err = l.readWatched(i, e)
+// verifyEntry checks an intact entry against the previous entry's term and chain checksum (unless
+// before is nil), against the mark, and against the current term.
+func (l *logStore) verifyEntry(e *raft.Log, chain uint64, before *uint64, term uint64) (err error) {
+	i := e.Index
 	current, _ := l.store.vote.termAndVoted()
 	switch {
-	case errors.Is(err, raft.ErrLogNotFound):
-		err = damagedf(LogFileName, "entry %d is missing", i)
-	case err != nil:
 	case e.Term < term:
 		err = damagedf(LogFileName, "entry %d has term %d after term %d", i, e.Term, term)
 	case before != nil && chain != chainSum(*before, entrySum(e.Index, e.Term, e.Type, e.Data)):
@@ -126,5 +147,5 @@ func (l *logStore) verifyEntry(i uint64, e *raft.Log, before *uint64, term uint6
 	case e.Term > current:
 		err = damagedf(LogFileName, "entry %d has term %d, but the current term is %d", i, e.Term, current)
 	}
-	return chain, err
+	return err
 }

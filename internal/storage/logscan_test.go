@@ -1,0 +1,107 @@
+package storage
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"runtime"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/chubbygo/chubby/internal/base/fault"
+)
+
+// closedLog returns a closed directory with the entries 1 to last, and a snapshot of half of them.
+func closedLog(t testing.TB, last uint64) *place {
+	t.Helper()
+	p := places(t)["dir"]
+	s := p.founded(t)
+	store1(t, s, entries(2, last, 1))
+	snapshot(t, s, last/2, 1, blob(1, 100))
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+// Open verifies a log without a transaction and a decoder for each entry, which its allocations show.
+func TestOpenVerifiesLogInOnePass(t *testing.T) {
+	const last = 5000
+	p := closedLog(t, last)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	s := p.open(t)
+	runtime.ReadMemStats(&after)
+	if got := (after.Mallocs - before.Mallocs) / last; got > 15 {
+		t.Errorf("Open made %d allocations for each entry, want at most 15", got)
+	}
+	if first, got := s.log.indexRange(); first != 1 || got != last {
+		t.Errorf("the log has entries %d to %d, want 1 to %d", first, got, last)
+	}
+}
+
+// Open finds one changed bit anywhere in log.db's entries, and tolerates it only behind the snapshot.
+func TestOpenFindsDamageInAnyPartOfLog(t *testing.T) {
+	const last = 400
+	for _, c := range []struct{ damaged, wantFirst uint64 }{{2, 3}, {199, 200}, {200, 0}, {201, 0}, {last, 0}} {
+		p := closedLog(t, last)
+		path := filepath.Join(p.Dir, LogFileName)
+		b, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		data := entries(c.damaged, c.damaged, 1)[0].Data
+		if err := os.WriteFile(path, bytes.ReplaceAll(b, data, append([]byte{data[0] ^ 1}, data[1:]...)), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if c.wantFirst == 0 {
+			if _, err := Open(p.config()); !errors.Is(err, fault.ErrCorrupt) {
+				t.Errorf("entry %d is damaged: Open returned %v, want ErrCorrupt", c.damaged, err)
+			}
+			continue
+		}
+		wantLog(t, p.open(t), c.wantFirst, last, constant(1))
+	}
+}
+
+// hangingFile is a file whose reads wait until the channel is closed.
+type hangingFile chan struct{}
+
+func (f hangingFile) ReadAt([]byte, int64) (int, error) {
+	<-f
+	return 0, errInjected
+}
+
+// The watchdog reports a read that hangs during the pass over the log.
+func TestLogScanReportsHangingRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		file := make(hangingFile)
+		w := &watchdog{timeout: 10 * time.Second, onTimeout: func(string) { close(file) }}
+		if err := visitBoltEntries(watchedReader{file, w}, 1<<20, nil); !errors.Is(err, errInjected) {
+			t.Errorf("the pass returned %v, want the error of the read", err)
+		}
+	})
+}
+
+// FuzzLogScan checks that the pass over any file ends, and visits entries in ascending order.
+func FuzzLogScan(f *testing.F) {
+	b, err := os.ReadFile(filepath.Join(closedLog(f, 10).Dir, LogFileName))
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(b)
+	f.Fuzz(func(t *testing.T, b []byte) {
+		var last uint64
+		_ = visitBoltEntries(bytes.NewReader(b), int64(len(b)), func(index uint64, _ *raft.Log) error {
+			if index < last {
+				t.Errorf("entry %d follows entry %d", index, last)
+			}
+			last = index
+			return nil
+		})
+	})
+}
