@@ -18,6 +18,16 @@ import (
 //   - A session with a short lease has no time to notice a broken connection one interval later.
 //   - Callers of FastGet see Age, and the error of a call that times out is explained by it.
 //
+// With the default timeouts, an idle nonvoter exchanges about 5 messages a second in all. Writes
+// still reach it at once, but it needs up to 1.5 s to notice a lost connection. It stays ready for
+// that long, and a route through a third member opens that much later. The Raft leader counts it as
+// unreachable up to 1 s later than a voter. A lease is short below 10 s, or below 50 times
+// HeartbeatTimeout. The settings for several regions have such leases, but their long timeout makes
+// heartbeats rare anyway.
+//
+// Once a process or one of its node's remote clients has called FastGet, the node asks about seven
+// times a second instead of once. That keeps Entry.Age below HeartbeatTimeout plus the round trips.
+//
 // The Raft leader checks its quorum in each HeartbeatTimeout even if it is idle. Those checks
 // measure the outages that are given back to leases, and the time that a successor takes off them
 // (argument.go in internal/node/leadership). With fewer checks, locks would be lost or move later.

@@ -18,8 +18,8 @@ import (
 // term, and is not in the log yet.
 //
 // Second, some entries stay below the newest snapshot, even if so many were written during the
-// snapshot that raft would keep only those; see trailingFloor. The entries that a member needs
-// after it was sent a snapshot stay too; see Node.entriesToRetain.
+// snapshot that raft would keep only those; see trailingFloor. The entries from which other
+// members catch up stay too; see compactor.entriesToKeep.
 //
 // Third, no executed entry is overwritten; see Node.StopOnOverwrite.
 type raftLog struct {

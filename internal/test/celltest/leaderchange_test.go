@@ -216,6 +216,7 @@ func TestDeposedLeaderAfterSlowSnapshot(t *testing.T) {
 				got, want, stats["last_log_index"], stats["last_snapshot_index"])
 		}
 	}, func(o *chubby.Options) {
+		o.MaxLogBytes = 128 << 10 // so that the writes during the snapshot fill the quarter that stays
 		inner := o.Hooks.Storage
 		o.Hooks.Storage = func(op string) error {
 			if op == "snapshot" && slow.Load() {
