@@ -6,10 +6,12 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/raft"
 
 	"github.com/chubbygo/chubby/internal/base/fault"
@@ -66,6 +68,41 @@ func TestOpenFindsDamageInAnyPartOfLog(t *testing.T) {
 		}
 		wantLog(t, p.open(t), c.wantFirst, last, constant(1))
 	}
+}
+
+// FuzzDecodeUsualEntry checks that the quick decoder reads what raft-boltdb writes, and accepts
+// nothing that the general decoder reads differently.
+func FuzzDecodeUsualEntry(f *testing.F) {
+	for i, size := range []int{0, 1, 31, 32, 255, 256, 1 << 16, 3} {
+		e := raft.Log{Index: 200 << (8 * i), Term: uint64(i), Type: raft.LogType(i), Extensions: make([]byte, 16)}
+		if size > 0 {
+			e.Data, e.AppendedAt = make([]byte, size), time.Unix(1e9, 1)
+		}
+		var b []byte
+		handle := &codec.MsgpackHandle{BasicHandle: codec.BasicHandle{TimeNotBuiltin: true}}
+		if err := codec.NewEncoderBytes(&b, handle).Encode(&e); err != nil {
+			f.Fatal(err)
+		}
+		if !decodeUsualEntry(b, new(raft.Log)) {
+			f.Errorf("entry %d with %d bytes was refused", e.Index, size)
+		}
+		f.Add(b)
+		for at := 0; size == 3 && at < len(b); at++ {
+			f.Add(b[:at])
+			f.Add(slices.Concat(b[:at], []byte{b[at] ^ 1}, b[at+1:]))
+		}
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		var got raft.Log
+		if !decodeUsualEntry(b, &got) {
+			return
+		}
+		want, ok := parseBoltEntry(b)
+		if !ok || got.Index != want.Index || got.Term != want.Term || got.Type != want.Type ||
+			!bytes.Equal(got.Data, want.Data) || !bytes.Equal(got.Extensions, want.Extensions) {
+			t.Errorf("got %+v, want %+v (decoded: %v)", got, want, ok)
+		}
+	})
 }
 
 // hangingFile is a file whose reads wait until the channel is closed.
