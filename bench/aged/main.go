@@ -3,7 +3,7 @@
 //
 // Usage, from the root of the repository:
 //
-//	go run ./bench/aged [-callers 64] [-cycles 700000] [-rounds 3] [-aim=false] [-dir path]
+//	go run ./bench/aged [-callers 64] [-cycles 700000] [-rounds 3] [-rest 0] [-aim=false] [-dir path]
 //	go run ./bench/aged -writes 20s [-callers 64] [-state 10240] [-value 100]
 package main
 
@@ -22,7 +22,7 @@ type options struct {
 	dir                     string
 	callers, cycles, rounds int
 	aim                     bool
-	writes                  time.Duration
+	rest, writes            time.Duration
 	stateKiB, valueBytes    int
 }
 
@@ -33,6 +33,7 @@ func main() {
 	flag.IntVar(&o.cycles, "cycles", 700_000, "lock cycles that age the cell; 0 measures a new cell")
 	flag.IntVar(&o.rounds, "rounds", 3, "how often each restart is measured")
 	flag.BoolVar(&o.aim, "aim", true, "add lock cycles before each restart, until a snapshot is almost due")
+	flag.DurationVar(&o.rest, "rest", 3*time.Second, "with -aim: idle time after a snapshot; 0 keeps the cell saturated")
 	flag.DurationVar(&o.writes, "writes", 0, "measure writes for this long, instead of restarts")
 	flag.IntVar(&o.stateKiB, "state", 1, "with -writes: keys of 1 KiB that are stored first")
 	flag.IntVar(&o.valueBytes, "value", 100, "with -writes: bytes of each value; 0 measures lock cycles")

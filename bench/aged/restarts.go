@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -21,19 +22,18 @@ func measureRestarts(ctx context.Context, c *cell, o options) error {
 	if _, err := c.load(ctx, lockCycle, upTo(missing)); err != nil {
 		return err
 	}
+	limit := math.MaxInt
 	for _, kind := range []struct {
 		name    string
 		measure func(context.Context) (time.Duration, error)
 	}{{"one restarts", c.restartOne}, {"all restart", c.restartAll}, {"one joins", c.join}} {
 		var times []time.Duration
-		var cycles []int
 		for range o.rounds {
 			if o.aim && o.cycles > 0 {
-				added, err := c.approachSnapshot(ctx)
-				if err != nil {
+				var err error
+				if limit, err = c.approachSnapshot(ctx, limit, o.rest); err != nil {
 					return err
 				}
-				cycles = append(cycles, added)
 			}
 			took, err := kind.measure(ctx)
 			if err != nil {
@@ -42,16 +42,18 @@ func measureRestarts(ctx context.Context, c *cell, o options) error {
 			times = append(times, took.Round(10*time.Millisecond))
 		}
 		slices.Sort(times)
-		fmt.Printf("%-12s %v; log of %d MiB; lock cycles since the snapshot: %v\n",
-			kind.name, times, c.nodes[0].Status().LogBytes>>20, cycles)
+		fmt.Printf("%-12s %v; log of %d MiB\n", kind.name, times, c.nodes[0].Status().LogBytes>>20)
+	}
+	if limit < math.MaxInt {
+		fmt.Println("lock cycles since the last snapshot:", limit)
 	}
 	return nil
 }
 
 // approachSnapshot brings all nodes close to their next snapshot, and returns the lock cycles since
-// their last one. It counts the cycles between two snapshots, and then runs 95% as many.
-func (c *cell) approachSnapshot(ctx context.Context) (cycles int, err error) {
-	for limit := 1 << 30; ; limit = cycles * 95 / 100 {
+// their last one. It tries limit cycles. If a snapshot comes first, it tries 95% of those that ran.
+func (c *cell) approachSnapshot(ctx context.Context, limit int, rest time.Duration) (cycles int, err error) {
+	for ; ; limit = cycles * 95 / 100 {
 		var before [len(c.nodes)]time.Time
 		for i, n := range c.nodes {
 			if err := n.Snapshot(ctx); err != nil {
@@ -59,6 +61,7 @@ func (c *cell) approachSnapshot(ctx context.Context) (cycles int, err error) {
 			}
 			before[i] = c.snapshotTime(i)
 		}
+		time.Sleep(rest)
 		noSnapshot := func() bool {
 			return before == [...]time.Time{c.snapshotTime(0), c.snapshotTime(1), c.snapshotTime(2)}
 		}

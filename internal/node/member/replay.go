@@ -16,15 +16,15 @@ const (
 	// workPerEntry is the work of an entry beside its commands. Raft reads it twice from log.db.
 	workPerEntry = 16
 	// earlyWorkMin is the work at which a small state gets an early snapshot.
-	earlyWorkMin = 100_000
+	earlyWorkMin = 80_000
 	// earlyWorkPerKey makes a larger state wait for more work, for each key or each KiB. A snapshot
 	// writes the whole state, and that should stay a small part of what the node writes.
 	earlyWorkPerKey = 64
 
 	// After a snapshot, the next early one waits earlyPauseFactor times as long as that snapshot
-	// took, up to earlyPauseMax. So a busy node, or one with a slow disk, delays few writes.
+	// took, up to earlyPauseMax. So snapshots delay few of the writes of a saturated node.
 	earlyPauseFactor = 100
-	earlyPauseMax    = 10 * time.Second
+	earlyPauseMax    = 3 * time.Second
 
 	// replayingEntries is how many committed entries must wait for a node to count as catching up.
 	replayingEntries = 16

@@ -15,7 +15,7 @@ import (
 )
 
 // agingWrites is a number of single writes that is enough for one early snapshot, but not for two.
-const agingWrites = 6000
+const agingWrites = 5000
 
 // writeSingly makes count small writes, each in a log entry of its own.
 func writeSingly(t *testing.T, n *chubby.Node, count int) {
