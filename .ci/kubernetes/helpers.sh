@@ -49,11 +49,13 @@ run_test() (
 	mkdir "$dir"
 	exec 3>&1 &>"$dir/log"
 	trap 'echo "failed: $BASH_COMMAND"' ERR
-	trap 'end_test $? >&3 2>&1' EXIT
+	code=1 # $? would not do, because it can be 0 after a signal
+	trap 'end_test $code >&3 2>&1' EXIT
 	kubectl create namespace "$namespace"
 	kubectl label namespace "$namespace" pod-security.kubernetes.io/enforce=restricted
 	create_secret orders
 	"test_$name"
+	code=0
 )
 
 end_test() {
