@@ -65,19 +65,9 @@ func deleteOldBackups(dir, cell string, keep int) error {
 	if err != nil || len(backups) <= keep {
 		return err
 	}
-	var spared []string
-	seen := make(map[uint64]bool)
-	for i, file := range backups {
-		// Files that cannot be read now may be intact, so together they count as epoch 0.
-		number, err := readBackupEpoch(file)
-		if errors.Is(err, chubby.ErrCorrupt) || seen[number] {
-			continue
-		}
-		seen[number] = true
-		if i >= keep {
-			spared = append(spared, file)
-		}
-	}
+	spared := slices.DeleteFunc(lastOfEpochs(backups), func(file string) bool {
+		return slices.Contains(backups[:keep], file)
+	})
 	spared = fullestBackups(spared, keep)
 	for _, file := range backups[keep:] {
 		if slices.Contains(spared, file) {
@@ -88,6 +78,40 @@ func deleteOldBackups(dir, cell string, keep int) error {
 		}
 	}
 	return nil
+}
+
+// lastOfEpochs returns the last usable backup of each epoch. Both lists have the newest file first.
+func lastOfEpochs(backups []string) (last []string) {
+	var numbers []uint64
+	files := make(map[uint64][]string)
+	for _, file := range backups {
+		// Files that cannot be read now may be intact, so together they count as epoch 0.
+		number, err := readBackupEpoch(file)
+		if isUnusable(err) {
+			continue
+		}
+		if files[number] == nil {
+			numbers = append(numbers, number)
+		}
+		files[number] = append(files[number], file)
+	}
+	for i, number := range numbers {
+		// A damaged file must not replace an intact one. The newest backup has just been verified.
+		ofEpoch := files[number]
+		for i > 0 && len(ofEpoch) > 1 {
+			if _, err := verifyBackupFile(ofEpoch[0]); !isUnusable(err) {
+				break
+			}
+			ofEpoch = ofEpoch[1:]
+		}
+		last = append(last, ofEpoch[0])
+	}
+	return last
+}
+
+// isUnusable reports whether err shows that a backup is damaged, or that another run has deleted it.
+func isUnusable(err error) bool {
+	return errors.Is(err, chubby.ErrCorrupt) || errors.Is(err, fs.ErrNotExist)
 }
 
 func readBackupEpoch(file string) (uint64, error) {
@@ -108,7 +132,7 @@ func fullestBackups(files []string, limit int) []string {
 	keys := make(map[string]int)
 	for _, file := range files {
 		switch content, err := verifyBackupFile(file); {
-		case errors.Is(err, chubby.ErrCorrupt):
+		case isUnusable(err):
 			keys[file] = -1
 		case err != nil:
 			keys[file] = math.MaxInt // it may be the fullest

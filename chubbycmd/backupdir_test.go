@@ -68,19 +68,34 @@ func TestBackupKeepSparesFullestEarlierEpochs(t *testing.T) {
 	}
 }
 
-// A damaged file does not take the place of its epoch's last intact backup.
+// A file that is damaged at its start or at its end does not take the place of an intact backup.
 func TestBackupKeepPrefersIntactBackup(t *testing.T) {
+	for _, keptPercent := range []int64{5, 99} {
+		dir := t.TempDir()
+		intact, damaged := storeBackup(t, dir, 0, 1, 5), storeBackup(t, dir, 1, 1, 5)
+		newest := storeBackup(t, dir, 2, 2, 0)
+		info, err := os.Stat(damaged)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := os.Truncate(damaged, info.Size()*keptPercent/100); err != nil {
+			t.Fatal(err)
+		}
+		if err := deleteOldBackups(dir, "local", 1); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := listBackups(dir, "local"); err != nil || !slices.Equal(got, []string{newest, intact}) {
+			t.Errorf("with %d%% of the file: got %v, %v; want %s and %s", keptPercent, got, err, newest, intact)
+		}
+	}
+}
+
+// A file that an overlapping run has just deleted does not take the place of the fullest backup.
+func TestBackupKeepIgnoresFileThatIsGone(t *testing.T) {
 	dir := t.TempDir()
-	intact, damaged := storeBackup(t, dir, 0, 1, 5), storeBackup(t, dir, 1, 1, 5)
-	newest := storeBackup(t, dir, 2, 2, 0)
-	if err := os.Truncate(damaged, 40); err != nil {
-		t.Fatal(err)
-	}
-	if err := deleteOldBackups(dir, "local", 1); err != nil {
-		t.Fatal(err)
-	}
-	if got, err := listBackups(dir, "local"); err != nil || !slices.Equal(got, []string{newest, intact}) {
-		t.Errorf("got %v, %v; want %s and %s", got, err, newest, intact)
+	fullest, gone := storeBackup(t, dir, 0, 1, 5), filepath.Join(dir, "gone")
+	if got := fullestBackups([]string{gone, fullest}, 1); !slices.Equal(got, []string{fullest}) {
+		t.Errorf("got %v, want %s", got, fullest)
 	}
 }
 
