@@ -79,7 +79,8 @@ func FuzzDecodeUsualEntry(f *testing.F) {
 			e.Data, e.AppendedAt = make([]byte, size), time.Unix(1e9, 1)
 		}
 		var b []byte
-		handle := &codec.MsgpackHandle{BasicHandle: codec.BasicHandle{TimeNotBuiltin: true}}
+		handle := new(codec.MsgpackHandle)
+		handle.TimeNotBuiltin = true
 		if err := codec.NewEncoderBytes(&b, handle).Encode(&e); err != nil {
 			f.Fatal(err)
 		}
