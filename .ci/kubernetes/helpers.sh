@@ -68,7 +68,10 @@ end_test() {
 		cat "$dir/log"
 		kubectl get pods -o wide
 		kubectl get events | tail -20
-		for pod in $(pods); do kubectl logs --prefix --tail 20 "$pod"; done
+		for pod in $(pods); do
+			kubectl logs --prefix --tail 20 "$pod"
+			kubectl get --raw "/api/v1/namespaces/$namespace/pods/$pod:8980/proxy/chubby/status.json"
+		done
 	fi
 	kubectl delete namespace "$namespace" --wait=false &>/dev/null
 	exit "$1"
