@@ -131,6 +131,14 @@ func FuzzLogScan(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+	// Most of the file is unused space, and the fuzzer makes no progress on an input of megabytes.
+	page := os.Getpagesize()
+	b = b[:(len(bytes.TrimRight(b, "\x00"))+page-1)/page*page]
+	visited := 0
+	err = visitBoltEntries(bytes.NewReader(b), int64(len(b)), func(uint64, *raft.Log) error { visited++; return nil })
+	if err != nil || visited != 10 {
+		f.Fatalf("the seed of %d bytes has %d entries, want 10: %v", len(b), visited, err)
+	}
 	f.Add(b)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var last uint64
