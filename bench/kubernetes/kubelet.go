@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -72,12 +73,10 @@ func (k *kubelet) addNode(ctx context.Context, name string) error {
 func (k *kubelet) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		var list struct{ Items []podObject }
-		if err := k.api.get(ctx, defaultObjects+"/pods", &list); err != nil {
-			if ctx.Err() == nil {
-				fmt.Println("kubelet:", err)
-			}
-		} else {
+		if err := k.api.get(ctx, defaultObjects+"/pods", &list); err == nil {
 			k.syncPods(ctx, list.Items)
+		} else if ctx.Err() == nil {
+			fmt.Println("kubelet:", err)
 		}
 		select {
 		case <-time.After(100 * time.Millisecond):
@@ -174,6 +173,7 @@ func (p *pod) supervise(ctx context.Context) error {
 		select {
 		case <-process.Done:
 		case <-crash:
+			p.kubelet.periods.recordExit(name)
 			process.Kill()
 		case why := <-sick:
 			fmt.Printf("%s is restarted: %s\n", name, why)
@@ -237,10 +237,7 @@ func (p *pod) prepareSandbox(ctx context.Context, n int) (err error) {
 	if len(o.Spec.Containers) != 1 || hooks != nil && (hooks.PostStart != nil || hooks.PreStop.Sleep.Seconds == 0) {
 		return errors.New("more than one container, or a hook but a sleep in preStop: this program has no such pods")
 	}
-	host := o.Spec.Hostname
-	if host == "" {
-		host = o.Metadata.Name
-	}
+	host := cmp.Or(o.Spec.Hostname, o.Metadata.Name)
 	p.sandbox, err = newSandbox(n, host, filepath.Join(k.dir, "pods", o.Metadata.UID), k.image)
 	if err != nil {
 		return err

@@ -78,7 +78,8 @@ func (r *periods) recordLine(pod, line string) {
 	}
 }
 
-// recordExit ends the leadership of a pod whose process has exited.
+// recordExit ends the leadership of a pod whose process has exited, or is about to get SIGKILL.
+// The kernel closes the sockets before it reports the exit, so a successor can lead before that report.
 func (r *periods) recordExit(pod string) { r.endPeriod(pod, now()) }
 
 func (r *periods) endPeriod(pod string, at time.Duration) {

@@ -316,6 +316,7 @@ func (c *cluster) killPod(ctx context.Context) error {
 		return err
 	}
 	killed := pods[0]
+	c.periods.recordExit(killed.Metadata.Name)
 	if err := c.kubelet.findPod(killed.Metadata.UID).process.Load().Signal(os.Kill); err != nil {
 		return err
 	}
