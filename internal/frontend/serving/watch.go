@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/protocol/cell"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
 // Leader is a process's knowledge of the leader of an election at one moment.
@@ -111,6 +113,14 @@ func (l *Leader) AfterReplaced(d time.Duration, f func()) (stop func()) {
 		forget()
 		close(stopped)
 	}
+}
+
+// HasSessionEnded reports whether the cell confirms that the session of l is over.
+// A leader that has only resigned keeps its session, and a frozen one cannot. While a session lasts,
+// a member refuses the question of another principal, which gives the right result too.
+func (l *Leader) HasSessionEnded(ctx context.Context, client *chubby.Client) bool {
+	a, err := cell.OfClient(client).Query(ctx, wire.Query{Kind: wire.QueryGrant, Session: uint64(l.Want.Session), Path: "/"})
+	return err == nil && !a.Grant.Live
 }
 
 // Pause returns the backoff before the next attempt to reach a leader. failures is how many
