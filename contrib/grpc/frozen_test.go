@@ -2,12 +2,15 @@ package chubbygrpc_test
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc/codes"
+
+	chubbygrpc "github.com/chubbygo/chubby/contrib/grpc"
 )
 
 // Unary calls to a frozen leader end with Unavailable soon after the failover, share one probe, and
@@ -129,5 +132,34 @@ func TestSlowFormerLeaderLosesNoCall(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// A call to a leader that has resigned and still listens lasts as long as that process keeps its
+// session, both for a member and for a remote client.
+func TestCallToResignedLeaderLastsWithItsSession(t *testing.T) {
+	for _, remote := range []bool{false, true} {
+		for freezes, want := range map[bool]codes.Code{false: codes.OK, true: codes.Unavailable} {
+			t.Run(fmt.Sprintf("remote=%v/freezes=%v", remote, freezes), func(t *testing.T) {
+				inShop(t, func(t *testing.T, s *shop) {
+					s.linger = 70 * time.Second
+					former := s.start(0)
+					s.start(1)
+					s.after(time.Second, former.resign)
+					if freezes {
+						s.after(10*time.Second, func() { s.cell.Stall(0) })
+						defer s.cell.Resume(0)
+					}
+					client := s.cell.Node(2).Client
+					if remote {
+						client = s.cell.Dial()
+					}
+					conn := s.dial("chubby-leader://"+orders, append(chubbygrpc.ToLeader(client), retryUnavailable)...)
+					if got := s.call(conn, "Anywhere"); got.Code() != want || s.orders.Load() != 1 {
+						t.Errorf("the call ends with %v after %d executions, want %v", got, s.orders.Load(), want)
+					}
+				})
+			})
+		}
 	}
 }

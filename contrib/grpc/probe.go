@@ -10,14 +10,15 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/internal/frontend/serving"
 )
 
 const (
 	// probeTimeout leaves room for two lost SYN packets, or for a long pause of a live process.
 	probeTimeout = 5 * time.Second
-	// lateResponseTime is how long a former leader that still listens may take to respond. In a
-	// planned handover, the handlers that need the leader have returned before this time begins.
+	// lateResponseTime is how long a former leader that still listens may take to respond after its
+	// session has ended. In a planned handover, the session lasts until the program closes its node.
 	lateResponseTime = 15 * time.Second
 	// probeGreeting is HTTP/2's preface. A server responds to it, or hangs up if it expects TLS.
 	probeGreeting = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
@@ -27,8 +28,10 @@ const (
 //
 // A frozen server sends nothing and closes nothing. To a unary call, so does a server that lives and
 // is slow, whose calls a rolling restart must not lose. The cell does not say why a leadership has
-// ended, so the prober tells the two apart by how they react to a new connection.
+// ended, so the prober tells the two apart by how they react to a new connection. A proxy accepts that
+// connection for both, but only a process that lives can keep its session.
 type prober struct {
+	client *chubby.Client
 	life   context.Context                                 // ends all probes
 	dialer func(context.Context, string) (net.Conn, error) // the program's own, or nil
 	probes sync.Map                                        // *probe by address, while it runs
@@ -50,18 +53,28 @@ const (
 
 // awaitFrozen probes a former leader until a call to it is hopeless. It returns false if ctx ends
 // before. The call was sent to peer, which gRPC has reached by the published address.
-func (p *prober) awaitFrozen(ctx context.Context, published string, peer net.Addr) bool {
+func (p *prober) awaitFrozen(ctx context.Context, former *serving.Leader, peer net.Addr) bool {
 	// A DNS name may be gone while its server still finishes calls. But the program's own dialer may
 	// understand only the published address.
 	addr := peer.String()
 	if p.dialer != nil {
-		addr = cmp.Or(published, addr)
+		addr = cmp.Or(serving.HostPort(former.Value), addr)
 	}
-	began, stopping := time.Now(), false
+	lastAlive, stopping, ended := time.Now(), false, false
 	for ctx.Err() == nil && p.life.Err() == nil {
 		r := p.shareProbe(addr)
 		stopping = stopping || r == refusing // whoever listens after that is a new process
-		if r == silent || !stopping && time.Since(began) >= lateResponseTime {
+		switch {
+		case r == silent:
+			return ctx.Err() == nil
+		case stopping:
+		case !ended:
+			asking, cancel := context.WithTimeout(ctx, probeTimeout) // the probes must continue without a quorum
+			if ended = former.HasSessionEnded(asking, p.client); !ended {
+				lastAlive = time.Now()
+			}
+			cancel()
+		case time.Since(lastAlive) >= lateResponseTime:
 			return ctx.Err() == nil
 		}
 	}
