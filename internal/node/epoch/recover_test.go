@@ -75,7 +75,7 @@ func persist(t *testing.T, root *state.State, sink raft.SnapshotSink) {
 	}
 }
 
-// survivor makes the store of one of three members: a snapshot up to entry 6, entries up to 12, the
+// survivor makes the store of one of three members: a snapshot up to entry 8, entries up to 12, the
 // last of them perhaps never committed, and term 3, in which nobody led yet.
 func survivor(t *testing.T, p *remains) {
 	t.Helper()
