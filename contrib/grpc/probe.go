@@ -67,7 +67,7 @@ func (p *prober) awaitFrozen(ctx context.Context, former *serving.Leader, peer n
 		switch {
 		case r == silent:
 			return ctx.Err() == nil
-		case stopping:
+		case stopping: // GracefulStop may take any time, even without a session
 		case !ended:
 			asking, cancel := context.WithTimeout(ctx, probeTimeout) // the probes must continue without a quorum
 			if ended = former.HasSessionEnded(asking, p.client); !ended {
