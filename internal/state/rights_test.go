@@ -37,8 +37,19 @@ func txnOf(o command.Op) command.Command {
 	return command.Command{Kind: command.KindTxn, Then: []command.Op{o}}
 }
 
-// Every kind of command that a session sends is refused to a principal without rights, unless it
-// only releases something.
+// principalWithoutRightFor returns the principal that has every right but the one that c needs.
+func principalWithoutRightFor(c command.Command) string {
+	switch {
+	case c.Kind == command.KindSetACL:
+		return "no-change"
+	case c.Kind == command.KindOpen && !c.Create, c.Kind == command.KindTxn && c.Then[0].Kind == command.OpGet:
+		return "no-read"
+	}
+	return "no-write"
+}
+
+// Every kind of command that a session sends is refused to a principal that lacks the right for it,
+// unless it only releases something.
 func TestEveryCommandKindChecksRights(t *testing.T) {
 	kinds, ops := map[command.Kind]bool{}, map[command.OpKind]bool{}
 	for i, c := range rightsSamples {
@@ -52,6 +63,10 @@ func TestEveryCommandKindChecksRights(t *testing.T) {
 			}
 			if code, changed := applyWithRights(t, "bob", c); code != command.Permission || changed {
 				t.Errorf("without rights: got code %v and changed=%t, want a refusal; call Machine.judge first", code, changed)
+			}
+			lacking := principalWithoutRightFor(c)
+			if code, changed := applyWithRights(t, lacking, c); code != command.Permission || changed {
+				t.Errorf("as %s: got code %v and changed=%t, want a refusal; the command checks the wrong right", lacking, code, changed)
 			}
 		})
 	}
@@ -67,8 +82,8 @@ func TestEveryCommandKindChecksRights(t *testing.T) {
 	}
 }
 
-// applyWithRights executes c for a principal, in a cell in which only alice has rights. The cell has
-// the files /key and /timed, which has a TTL.
+// applyWithRights executes c for a principal, in a cell in which alice has all rights and bob has
+// none. The cell has the files /key and /timed, which has a TTL.
 func applyWithRights(t *testing.T, principal string, c command.Command) (_ command.Code, changed bool) {
 	t.Helper()
 	m, index := NewMachine(New("local", 7)), uint64(0)
@@ -86,10 +101,12 @@ func applyWithRights(t *testing.T, principal string, c command.Command) (_ comma
 		{Kind: command.KindRaiseLevel, Term: 1, Level: command.ProbeLevel - 1},
 		{Kind: command.KindAssignSlot, Node: "n1.x"},
 		{Kind: command.KindOpenSession, Session: 1, Principal: principal, Lease: 1000},
-		{Kind: command.KindSetACL, Path: "/", ACL: command.ACL{Read: "all", Write: "all", Change: "all"}},
+		{Kind: command.KindSetACL, Path: "/", ACL: command.ACL{Read: "read", Write: "write", Change: "change"}},
 		{Kind: command.KindSet, Path: "/key", Data: []byte("1")},
 		{Kind: command.KindCreateFor, Path: "/timed", TTL: command.TTLMin},
-		{Kind: command.KindSet, Path: "/acl/all", Data: []byte("alice")},
+		{Kind: command.KindSet, Path: "/acl/write", Data: []byte("alice\nno-read\nno-change")},
+		{Kind: command.KindSet, Path: "/acl/change", Data: []byte("alice\nno-read\nno-write"), Principal: "alice"},
+		{Kind: command.KindSet, Path: "/acl/read", Data: []byte("alice\nno-write\nno-change"), Principal: "alice"},
 	} {
 		if code := apply(setup); code != command.OK {
 			t.Fatalf("%v in the setup: got code %v", setup.Kind, code)
