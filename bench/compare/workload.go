@@ -44,6 +44,8 @@ func workloads() []workload {
 		{op: "put", callers: 1, at: atFollower, title: "put, 1 caller on a follower", prepare: each(put)},
 		{op: "put", callers: 1, at: atLeader, title: "put, 1 caller on the leader", prepare: each(put)},
 		{op: "put", callers: 64, at: atAll, title: "put, 64 callers", prepare: each(put)},
+		{op: "put-4KiB", callers: 64, at: atAll, title: "put of 4 KiB, 64 callers", prepare: putLarge(4 << 10)},
+		{op: "put-64KiB", callers: 64, at: atAll, title: "put of 64 KiB, 64 callers", prepare: putLarge(64 << 10)},
 		{op: "get", callers: 1, at: atFollower, title: "linearizable get, 1 caller", prepare: each(get)},
 		{op: "get", callers: 64, at: atAll, title: "linearizable get, 64 callers", prepare: each(get)},
 		{op: "lock", callers: 1, at: atFollower, title: "lock and unlock, 1 caller", prepare: lockCycle},
@@ -126,9 +128,24 @@ func fill(ctx context.Context, s system) error {
 	return err
 }
 
-func put(s system, c caller) step {
+func put(s system, c caller) step { return putPadded(s, c, "") }
+
+// putLarge writes values of the given size. Its cleanup restores the small values, which the other
+// workloads expect.
+func putLarge(bytes int) func(context.Context, system, []caller) ([]step, func() error, error) {
+	padding := strings.Repeat("x", bytes-valueBytes)
+	return func(ctx context.Context, s system, cs []caller) ([]step, func() error, error) {
+		var steps []step
+		for _, c := range cs {
+			steps = append(steps, putPadded(s, c, padding))
+		}
+		return steps, func() error { return fill(ctx, s) }, nil
+	}
+}
+
+func putPadded(s system, c caller, padding string) step {
 	return func(ctx context.Context) (time.Duration, error) {
-		k, v := key(c.rand.IntN(keyCount)), value(c.rand.Uint64())
+		k, v := key(c.rand.IntN(keyCount)), value(c.rand.Uint64())+padding
 		start := time.Now()
 		err := s.Put(ctx, c.node, k, v)
 		return time.Since(start), err
