@@ -445,7 +445,7 @@ func TestFewLargeEntries(t *testing.T) {
 	})
 }
 
-// The log is compacted when it has reached 85 % of MaxLogBytes, and not before: the seed's rule.
+// The log is compacted when it has reached 85 % of MaxLogBytes, and not before, as in ChubbyGo.
 func TestCompactionThreshold(t *testing.T) {
 	t.Parallel()
 	const limit = 1 << 20

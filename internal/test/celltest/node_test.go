@@ -395,7 +395,7 @@ func TestStartAttempts(t *testing.T) {
 		{1, 300 * time.Millisecond, 300 * time.Millisecond},
 		{4, 100 * time.Millisecond, 1500 * time.Millisecond},
 		{6, 2 * time.Second, 26 * time.Second},                 // 2, 4, 5, 5, 5, 5
-		{13, 200 * time.Millisecond, 46200 * time.Millisecond}, // the seed's: 0.2, 0.4, 0.8, 1.6, 3.2 and eight times 5
+		{13, 200 * time.Millisecond, 46200 * time.Millisecond}, // ChubbyGo's: 0.2, 0.4, 0.8, 1.6, 3.2 and eight times 5
 	} {
 		t.Run(fmt.Sprint(tt.attempts, " from ", tt.interval), func(t *testing.T) {
 			inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
