@@ -21,7 +21,8 @@ const (
 	// session has ended. In a planned handover, the session lasts until the program closes its node.
 	lateResponseTime = 15 * time.Second
 	// probeGreeting is HTTP/2's preface. A server responds to it, or hangs up if it expects TLS.
-	probeGreeting = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+	// The preface ends with a SETTINGS frame, for which a multiplexer such as cmux waits.
+	probeGreeting = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + "\x00\x00\x00\x04\x00\x00\x00\x00\x00"
 )
 
 // prober finds out whether former leaders are frozen.

@@ -33,6 +33,7 @@ type shop struct {
 	order  func(ctx context.Context, server int) error // handles a unary call; nil succeeds at once
 	feed   func(grpc.ServerStream) error               // handles a stream
 	linger time.Duration                               // delays each unary result after Leader.Unary
+	wrap   func(net.Listener) net.Listener             // wraps the listener of each server, unless it is nil
 
 	orders atomic.Int32 // the unary calls that were executed
 	dials  atomic.Int32 // the connections that clients have tried to open
@@ -57,6 +58,9 @@ type shopServer struct {
 // listen starts a server on the machine of node i. It does not campaign.
 func (s *shop) listen(i int) *shopServer {
 	listener := s.cell.Listen(i, 7000)
+	if s.wrap != nil {
+		listener = s.wrap(listener)
+	}
 	server := &shopServer{addr: listener.Addr().String()}
 	server.leader.Needs = func(method string) bool { return !strings.HasSuffix(method, "/Anywhere") }
 	order := func(ctx context.Context, request any) (any, error) {
