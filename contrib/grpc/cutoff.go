@@ -3,6 +3,7 @@ package chubbygrpc
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 
 	"google.golang.org/grpc"
@@ -22,6 +23,7 @@ type handlerContext struct {
 	term    *serving.Term
 	warned  atomic.Bool // the handler has seen the end of the term, or has the means to wait for it
 	refused atomic.Bool // its stream has refused a message because the term is over
+	noRetry sync.Once   // sets the trailer of forbidRetry
 }
 
 func (c *handlerContext) Done() <-chan struct{} {
@@ -59,10 +61,14 @@ func (c *handlerContext) isCutOff(err error) bool {
 	return false
 }
 
+// forbidRetry keeps the client's retry policy from repeating a call that has begun.
+func (c *handlerContext) forbidRetry() {
+	c.noRetry.Do(func() { _ = grpc.SetTrailer(c.Context, metadata.Pairs("grpc-retry-pushback-ms", "-1")) })
+}
+
 // reportCutOff returns the status of a call that was cut off, and whose handler has returned err.
 func (c *handlerContext) reportCutOff(err error) error {
-	// The call has begun, so a retry policy for Unavailable must not repeat it.
-	_ = grpc.SetTrailer(c.Context, metadata.Pairs("grpc-retry-pushback-ms", "-1"))
+	c.forbidRetry()
 	if err == nil {
 		err = c.term.Err()
 	}

@@ -22,9 +22,15 @@ import (
 // when the term is over, serveStream returns without it. Lead waits for that goroutine.
 func serveStream(
 	t *serving.Term, s grpc.ServerStream, info *grpc.StreamServerInfo, handle func(grpc.ServerStream) error,
-) error {
+) (err error) {
 	ctx, release := t.Context(s.Context())
 	termStream := &serverStream{ServerStream: s, ctx: &handlerContext{Context: ctx, term: t}, term: t}
+	defer func() {
+		// A retry would send the next leader the messages that this leader has executed.
+		if info.IsClientStream && termStream.isEndedByHandover(err) {
+			termStream.ctx.forbidRetry()
+		}
+	}()
 	var result struct {
 		err      error
 		panicked any
@@ -82,6 +88,15 @@ func (s *serverStream) checkTerm() error {
 	return nil
 }
 
+// isEndedByHandover reports whether the stream fails with err because this server stops leading.
+// That includes a handler that returns Unavailable by itself, as for a shutdown signal.
+func (s *serverStream) isEndedByHandover(err error) bool {
+	if status.Code(err) == codes.Unavailable {
+		return s.term.Err() != nil || s.term.Closing.Err() != nil
+	}
+	return err != nil && s.ctx.refused.Load()
+}
+
 func (s *serverStream) transferMessage(op func(any) error, m any) error {
 	s.transfers.Add(1)
 	defer s.transfers.Add(-1)
@@ -116,6 +131,8 @@ type clientStream struct {
 	leader *serving.Leader
 	ctx    context.Context
 	cancel context.CancelCauseFunc
+
+	incomplete atomic.Bool // SendMsg has dropped a message
 }
 
 func (s *clientStream) abandon() { s.cancel(errReplaced) }
@@ -127,15 +144,33 @@ func (s *clientStream) Header() (metadata.MD, error) {
 
 func (s *clientStream) SendMsg(m any) error {
 	if s.leader.Replaced.Err() != nil {
+		s.incomplete.Store(true)
+		// Context disables retries, which would send only the earlier messages to the next leader.
+		_ = s.ClientStream.Context()
 		return io.EOF // gRPC's error for an ended stream; RecvMsg returns the reason
 	}
 	defer s.leader.AfterReplaced(serving.Silence, s.abandon)()
-	return s.ClientStream.SendMsg(m)
+	return s.explainCancel(s.ClientStream.SendMsg(m))
+}
+
+// CloseSend cancels a stream that lacks a message, because a normal end would tell the server that
+// it has all messages. The server's own status gets some time to arrive first.
+func (s *clientStream) CloseSend() error {
+	if !s.incomplete.Load() {
+		return s.ClientStream.CloseSend()
+	}
+	stop := s.leader.AfterReplaced(serving.Silence, s.abandon)
+	context.AfterFunc(s.ctx, stop)
+	return nil
 }
 
 func (s *clientStream) RecvMsg(m any) error {
 	defer s.leader.AfterReplaced(serving.Silence, s.abandon)()
-	err := s.ClientStream.RecvMsg(m)
+	return s.explainCancel(s.ClientStream.RecvMsg(m))
+}
+
+// explainCancel returns errReplaced if abandon has caused err, and otherwise err.
+func (s *clientStream) explainCancel(err error) error {
 	if status.Code(err) == codes.Canceled && context.Cause(s.ctx) == errReplaced {
 		return errReplaced
 	}
