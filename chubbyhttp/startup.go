@@ -28,10 +28,13 @@ import (
 //  4. With another port, or a policy that rejects connections, a member refuses the connection just
 //     as a pod without a process does. But the kubelet still reaches that member, so its pod is
 //     ready. Therefore each ready pod must have told this node that it is in no cell (areAllWaiting).
-//  5. A lookup that fails or hangs shows nothing, and fails the probe.
+//  5. A lookup that fails or hangs shows nothing, and fails the probe. So does a lookup that
+//     ends in a search domain outside the cluster (clusterDNS).
+//  6. Members can be unready for a moment, so one response of DNS is not enough (readyPods).
 //
-// Step 4 has one gap. DNS gives the same response for a Service without ready pods as for a Service
-// that does not exist. So if NAME is wrong too, a rollout with such a port or policy continues.
+// Step 4 has two gaps. DNS gives the same response for a Service without ready pods as for a Service
+// that does not exist. So if NAME is wrong too, a rollout with such a port or policy continues. It
+// also continues if DNS lists no member as ready for as long as step 6 waits.
 
 const (
 	// noCellTime is how long a node must have seen no sign of a cell. It covers the moment in which
@@ -45,6 +48,8 @@ const (
 // not choose the domain in which the node looks it up.
 var serviceName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
 
+var errReadyPod = errors.New("a ready pod that this node cannot reach, and that may be in a cell")
+
 // resolver is the part of net.Resolver that the startup probe uses.
 type resolver interface {
 	LookupCNAME(ctx context.Context, host string) (string, error)
@@ -52,8 +57,11 @@ type resolver interface {
 }
 
 // serveStartup responds to the startup probe. service is the headless Service of the ready pods.
-func (p *statusPage) serveStartup(ctx context.Context, w http.ResponseWriter, dns resolver, service string) {
+func (p *statusPage) serveStartup(ctx context.Context, w http.ResponseWriter, pods *readyPods, service string) {
 	s := p.node.Status()
+	if s.Startup.NoCellFor == 0 {
+		pods.restartWait()
+	}
 	switch {
 	case s.Ready && len(s.Startup.AtLimits) > 0:
 		if round := p.loadRound(ctx); round == nil || !isCellAtLimits(s, round.answers) {
@@ -63,8 +71,8 @@ func (p *statusPage) serveStartup(ctx context.Context, w http.ResponseWriter, dn
 		}
 		// The cell refuses the same calls without this node. Only a full disk is its own problem.
 		s.Refused = slices.DeleteFunc(s.Refused, func(r chubby.Refusal) bool { return r.Limit != "MinFreeDisk" })
-	case s.Startup.NoCellFor >= noCellTime:
-		err := checkReadyPods(ctx, dns, service, s.Startup)
+	case s.Startup.NoCellFor > 0: // The wait for the ready pods runs during the node's own wait.
+		err := pods.observe(ctx, service, s.Startup)
 		if err != nil {
 			s.Waits += "; the rolling update must wait: " + err.Error()
 		} else if s = p.node.Status(); s.Startup.NoCellFor >= noCellTime { // The lookups took time.
@@ -101,7 +109,7 @@ func checkReadyPods(ctx context.Context, dns resolver, service string, seen chub
 			return err
 		}
 		if !areAllWaiting(v4, v6, seen.Waiting) {
-			return fmt.Errorf("%s lists a ready pod that this node cannot reach, and that may be in a cell", service)
+			return fmt.Errorf("%s lists %w", service, errReadyPod)
 		}
 	}
 	return nil
@@ -111,6 +119,9 @@ func checkReadyPods(ctx context.Context, dns resolver, service string, seen chub
 func lookUpPods(ctx context.Context, dns resolver, family, name string) ([]netip.Addr, error) {
 	addrs, err := dns.LookupNetIP(ctx, family, name)
 	if failure := new(net.DNSError); errors.As(err, &failure) && failure.IsNotFound {
+		return nil, nil
+	}
+	if failure := new(net.AddrError); errors.As(err, &failure) { // The name has only the other family.
 		return nil, nil
 	}
 	return addrs, err

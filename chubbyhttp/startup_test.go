@@ -259,6 +259,64 @@ func TestStartupStallsBesideRunningCell(t *testing.T) {
 	}
 }
 
+// A stalled rollout stays stalled if DNS lists no ready pod for a short time, and continues once the
+// old pods stay unready.
+func TestStartupOutlastsEmptyResponses(t *testing.T) {
+	// Each letter is a period of 2 s. DNS lists a (r)eady pod, is (e)mpty or (f)ails, or the request
+	// names an(o)ther Service. A dot is a period without a request.
+	for name, script := range map[string]string{
+		"one response":          "rrrrrrrrrrer",
+		"first response":        "..........er",
+		"end of the first 10 s": "rrrreeeeeer",
+		"cached for 30 s":       "rrrr" + strings.Repeat("e", 16) + "r",
+		"between failures":      "eeeffffffffeeeefeeee",
+		"rare requests":         "rrrr" + strings.Repeat(".", 30) + "er",
+		"after another Service": "oooooooooooer",
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRollout(t)
+				r.list(old1, old2, old3, new1)
+				p := r.start(new1)
+				for i, step := range script {
+					switch step {
+					case 'r':
+						r.setReady(old1)
+					case 'f':
+						r.change(func() { r.faults["ip4"] = errors.New("server misbehaving") })
+					case 'o':
+						get(p.pages, "/readyz?startup=other", "")
+					}
+					if step != '.' && step != 'o' && get(p.pages, startupPath, "").Code == http.StatusOK {
+						t.Fatalf("the probe has passed after %q", script[:i+1])
+					}
+					r.setReady()
+					r.change(func() { clear(r.faults) })
+					time.Sleep(2 * time.Second)
+				}
+				r.awaitStartup(p)
+			})
+		})
+	}
+}
+
+// The waits for the node and for the ready pods overlap, and requests for other Services delay neither.
+func TestStartupWaitsOnlyOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRollout(t)
+		r.list(old1, old2, old3, new1)
+		p, began := r.start(new1), time.Now()
+		for get(p.pages, startupPath, "").Code != http.StatusOK {
+			if took := time.Since(began); took > noCellTime+4*time.Second {
+				t.Fatalf("the probe still fails after %v", took)
+			}
+			get(p.pages, "/readyz?startup=other", "")
+			get(p.pages, "/readyz?startup=no.service", "")
+			time.Sleep(2 * time.Second)
+		}
+	})
+}
+
 // A new pod passes the probe beside a survivor only if the next cell would inherit nothing from it.
 func TestStartupSparesNeededSurvivor(t *testing.T) {
 	keepKeys := func(o *chubby.Options) { o.KeepKeys = true }
