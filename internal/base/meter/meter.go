@@ -1,7 +1,7 @@
 // Package meter counts what a node does. Histograms and totals only grow, and are meant for graphs.
 // The figures of the last minute and the last hour are meant for Status. The package does not know
-// what it counts, and has no registry and no goroutine. Every zero value works, and all methods are
-// safe for concurrent use.
+// what it counts, and has no registry and no goroutine. Every zero value but that of Requests works,
+// and all methods are safe for concurrent use.
 package meter
 
 import (

@@ -1,0 +1,140 @@
+package meter
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// minJudgedWait is the least that a caller must have waited for its request to count as failed. A
+// request that was given up sooner may never have been sent.
+const minJudgedWait = 20 * time.Millisecond
+
+// Requests measures one kind of request. It keeps only counters, so a request allocates nothing.
+// Use NewRequests, because the zero value has no clock.
+//
+// A timeout alone says little about the server, because the caller's deadline may be shorter than a
+// normal request. But a working server still responds to such a request, only too late. So a request
+// that its caller gave up counts as failed only if one of these is true:
+//
+//   - The request waited for the limit that Check has set.
+//   - Requests have been given up for that long, and no response has come, not even a late one.
+//   - One of the above has happened within that limit, or a request was lost on its way.
+type Requests struct {
+	Took     Histogram     // of all requests that have ended, whatever their outcome
+	TimedOut atomic.Uint64 // requests whose deadline passed, or whose remote caller gave up
+
+	origin    time.Time     // times count from here, which saves reading the wall clock
+	responses atomic.Uint64 // see NoteResponse
+
+	// New requests count in pending[generation%2]. Check begins the next generation only when the
+	// other counter is 0, so a request that hangs holds up the generations.
+	generation atomic.Uint32
+	pending    [2]atomic.Int64
+
+	mu struct {
+		sync.Mutex
+		limit           time.Duration
+		generationBegan time.Duration
+		troubleUntil    time.Duration // until then, all requests that are given up have failed
+		unanswered      Request       // the first that was given up since the last response; may be zero
+		ended           uint64        // the count of Took at the last Check
+		givenUp, failed int           // since the last Check
+	}
+}
+
+// Request is a request in progress.
+type Request struct {
+	pending   *atomic.Int64
+	began     time.Duration
+	responses uint64 // Requests.responses when the request began
+}
+
+// Outcomes says what became of the requests between two calls of Check.
+type Outcomes struct {
+	Answered, Failed int           // a request that was given up but has not failed is in neither
+	Oldest           time.Duration // some request has been in progress for at least this long
+}
+
+// NewRequests returns a Requests that has counted nothing.
+func NewRequests() *Requests { return &Requests{origin: time.Now()} }
+
+// Begin counts a request as in progress. End must follow.
+func (r *Requests) Begin() Request {
+	pending := &r.pending[r.generation.Load()%2]
+	pending.Add(1)
+	return Request{pending, time.Since(r.origin), r.responses.Load()}
+}
+
+// End records that a request with the context ctx has returned err.
+func (r *Requests) End(ctx context.Context, q Request, err error) {
+	now := time.Since(r.origin)
+	q.pending.Add(-1)
+	if err == nil || ctx.Err() == nil {
+		r.Took.Observe(now - q.began)
+		return
+	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) || ctx.Value(remoteKey{}) != nil {
+		r.TimedOut.Add(1)
+	}
+	r.recordGivenUp(q, now)
+}
+
+func (r *Requests) recordGivenUp(q Request, now time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	waited := now - q.began
+	r.Took.Observe(waited) // under the mutex, or Check could count the request as answered
+	r.mu.givenUp++
+	if waited < minJudgedWait {
+		return
+	}
+	if q.responses == r.responses.Load() {
+		if r.mu.unanswered.pending == nil || r.mu.unanswered.responses != q.responses {
+			r.mu.unanswered = q
+		}
+		waited = max(waited, now-r.mu.unanswered.began)
+	}
+	if waited >= r.mu.limit {
+		r.mu.troubleUntil = now + r.mu.limit
+	}
+	if now < r.mu.troubleUntil {
+		r.mu.failed++
+	}
+}
+
+// NoteResponse records that the server has responded, whether or not a caller still waits.
+func (r *Requests) NoteResponse() { r.responses.Add(1) }
+
+// NoteLoss records that a request or its response was lost on its way.
+func (r *Requests) NoteLoss() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mu.troubleUntil = time.Since(r.origin) + r.mu.limit
+}
+
+// Check returns the outcomes since its last call. From now on, limit is the time within which a
+// working server responds. No request fails before the first call.
+func (r *Requests) Check(limit time.Duration) Outcomes {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := time.Since(r.origin)
+	if next := r.generation.Load() + 1; r.pending[next%2].Load() == 0 {
+		r.generation.Store(next)
+		r.mu.generationBegan = now
+	}
+	_, ended, _ := r.Took.Read()
+	o := Outcomes{Answered: int(ended-r.mu.ended) - r.mu.givenUp, Failed: r.mu.failed, Oldest: now - r.mu.generationBegan}
+	r.mu.limit, r.mu.ended, r.mu.givenUp, r.mu.failed = limit, ended, 0, 0
+	return o
+}
+
+type remoteKey struct{}
+
+// WithRemoteCaller marks the context of another process's requests. That process does not send its
+// deadline, but cancels the request when the deadline passes, so End counts that as a timeout.
+func WithRemoteCaller(ctx context.Context) context.Context {
+	return context.WithValue(ctx, remoteKey{}, true)
+}
