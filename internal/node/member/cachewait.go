@@ -31,6 +31,7 @@ func (p *proposer) setAside(b *batch, list []*proposal, term *leadership.Term) {
 		b.bytes -= int64(len(x.raw))
 	}
 	p.mu.Unlock()
+	p.node.opts.WriteRequests.NoteResponse() // a client delays these commands, and not the cell
 	term.Await(waiting)
 	for _, x := range full {
 		x.admission.End()

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chubbygo/chubby/internal/base/fault"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/state/command"
 	"github.com/chubbygo/chubby/internal/transport"
@@ -87,6 +88,9 @@ func (p *proposer) forwardBatch(b *batch, r route) {
 	p.uncountBatch(b)
 	p.mu.Unlock()
 	if err != nil {
+		if r.ctx.Err() == nil && !errors.Is(err, fault.ErrOverloaded) {
+			p.node.opts.WriteRequests.NoteLoss()
+		}
 		s := wire.Unknown
 		if errors.Is(err, transport.ErrNotSent) {
 			s = wire.Refused
@@ -112,6 +116,9 @@ func (p *proposer) forwardBatch(b *batch, r route) {
 		} else {
 			x.complete(s, &result)
 		}
+	}
+	if len(refused) < len(b.proposals) {
+		p.node.opts.WriteRequests.NoteResponse()
 	}
 	for _, x := range refused {
 		// A node that does not lead refuses all commands. The leader refuses only those that would

@@ -74,7 +74,12 @@ func (l *localCache) readEntry(ctx context.Context, path string) (wire.Answer, b
 		l.recentReads.isFirstRead(path, e.Stat.Revision, n.clock.Boot()) || l.cache.Asks(path) {
 		return wire.Answer{}, false
 	}
-	return l.cache.Fill(ctx, path)
+	began := n.clock.Mono()
+	a, ok := l.cache.Fill(ctx, path)
+	if ok { // Otherwise the read that follows is measured.
+		n.opts.ReadRequests.Took.Observe(n.clock.Mono() - began)
+	}
+	return a, ok
 }
 
 var errLeads = errors.New("this node leads the cell")

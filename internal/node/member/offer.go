@@ -129,6 +129,7 @@ func (p *proposer) deliverResults(number uint64, results []command.Result) {
 	if b == nil {
 		return
 	}
+	p.node.opts.WriteRequests.NoteResponse()
 	for i, x := range b.proposals {
 		x.complete(wire.Applied, &results[i])
 	}
@@ -144,7 +145,7 @@ func (p *proposer) Offer(term uint64, c *command.Command) bool {
 }
 
 func (p *proposer) Decide(ctx context.Context, c *command.Command) bool {
-	_, err := p.node.Propose(ctx, command.Append(nil, c), true, nil)
+	_, err := p.node.proposeUnmeasured(ctx, command.Append(nil, c), true, nil)
 	return err == nil
 }
 

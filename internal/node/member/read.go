@@ -66,6 +66,17 @@ func (n *Node) Read(ctx context.Context) (*state.State, error) {
 	}
 }
 
+// ReadMeasured is Read for a request of the program or of a remote client, which the metrics count.
+func (n *Node) ReadMeasured(ctx context.Context) (*state.State, error) {
+	if err := rule.Ended(ctx); err != nil {
+		return nil, err
+	}
+	request := n.opts.ReadRequests.Begin()
+	root, err := n.Read(ctx)
+	n.opts.ReadRequests.End(ctx, request, err)
+	return root, err
+}
+
 // Ready waits until everything that was acknowledged before the call is applied here.
 func (n *Node) Ready(ctx context.Context) error {
 	select {

@@ -1,0 +1,111 @@
+package monitor
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/chubbygo/chubby/internal/base/meter"
+)
+
+const (
+	// minStall is how long requests must keep failing before the node counts as stalled.
+	minStall = 10 * time.Second
+	// minRequestLimit is more than a write waits for the cache of a dead client, and less than
+	// wire.AnswerTime, after which a member gives up a remote client's request.
+	minRequestLimit = 1900 * time.Millisecond
+	// hangMargin is how long after the limit a request whose caller still waits counts as hanging.
+	hangMargin = 3 * time.Second
+)
+
+// stallWatcher judges the node by the results of its requests, whatever the cause. It only reports.
+// Only the goroutine of Run calls checkRequests.
+type stallWatcher struct {
+	stalled atomic.Bool
+
+	leader        raft.ServerID // the last Raft leader that the node knew
+	caughtUp      bool          // the node has been up to date since it last knew no Raft leader
+	reads, writes failureStreak // separate, so that many good reads do not hide failing writes
+}
+
+// Stalled reports whether the node's requests keep timing out or hanging, although it knows a Raft
+// leader and is not catching up.
+func (m *Monitor) Stalled() bool { return m.stall.stalled.Load() }
+
+// checkRequests updates Stalled. late is the time by which this check is late.
+func (m *Monitor) checkRequests(late time.Duration) {
+	w := &m.stall
+	limit := requestLimit(m.config.HeartbeatTimeout, m.Slowness())
+	reads, writes := m.ReadRequests.Check(limit), m.WriteRequests.Check(limit)
+	leader, _ := m.node.Leader()
+	lags := m.node.Lags()
+	switch {
+	case leader == "" || late > limit: // The node is cut off or was paused, and may have missed entries.
+		w.caughtUp = false
+	case leader != w.leader: // The new Raft leader is not to blame for earlier failures.
+		w.leader, w.reads, w.writes = leader, failureStreak{}, failureStreak{}
+	case !lags && m.node.LeaderContact().InContact:
+		w.caughtUp = true
+	}
+	excused := leader == "" || lags && !w.caughtUp
+	if excused {
+		reads, writes = meter.Outcomes{}, meter.Outcomes{}
+	}
+	w.reads.addCheck(reads, limit)
+	w.writes.addCheck(writes, limit)
+	w.stalled.Store(!excused && (w.reads.stalled || w.writes.stalled))
+}
+
+// requestLimit returns the time within which a working cell responds to a request, or a follower
+// notices that its Raft leader is dead. The limit grows for a busy process and a slow disk, which
+// have their own findings. It does not grow for a slow network, because that would hide a saturated
+// link.
+func requestLimit(heartbeat time.Duration, slow Slowness) time.Duration {
+	limit := max(minRequestLimit, 4*heartbeat)
+	switch slow.Cause {
+	case SlowProcess: // A write passes through about 20 goroutines.
+		return max(limit, 20*slow.Scheduler)
+	case SlowDisk: // A write waits for two disks, and for the entries ahead of it.
+		return max(limit, 8*slow.Answer)
+	}
+	return limit
+}
+
+const (
+	// A bad check adds badScore to a streak's score, and a good check subtracts 1. Failures come in
+	// bursts, so they weigh more. maxScore good checks end any streak.
+	badScore   = 2
+	stallScore = 3 * badScore
+	maxScore   = 8
+	// maxQuietChecks is how many checks a streak lasts after the last bad one, if requests are rare.
+	maxQuietChecks = 12
+)
+
+// failureStreak is a period in which one kind of request keeps failing. It is zero outside of one.
+type failureStreak struct {
+	score   int
+	checks  int // since the first bad check
+	quiet   int // checks since the last bad check
+	stalled bool
+}
+
+// addCheck takes the outcomes of one check. The check is bad if a request hangs, or if more than a
+// tenth of the requests have failed.
+func (s *failureStreak) addCheck(o meter.Outcomes, limit time.Duration) {
+	if 9*o.Failed > o.Answered || o.Oldest >= limit+hangMargin {
+		s.score, s.quiet = min(s.score+badScore, maxScore), 0
+		if s.score >= stallScore && time.Duration(s.checks)*checkInterval >= max(minStall, limit) {
+			s.stalled = true
+		}
+	} else {
+		s.quiet++
+		if o.Answered > 0 {
+			s.score--
+		}
+	}
+	s.checks++
+	if s.score <= 0 || s.quiet > maxQuietChecks {
+		*s = failureStreak{}
+	}
+}
