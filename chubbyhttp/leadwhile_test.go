@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -235,4 +236,37 @@ func TestLeadWhileWorkUsesLocksDuringDrain(t *testing.T) {
 			t.Errorf("RunLeader returns %v", err)
 		}
 	})
+}
+
+// When a sibling's error cancels the context, as in an errgroup, requests drain unless that error
+// wraps the loss of a lock.
+func TestLeadWhileDrainsUnlessSiblingWrapsLockError(t *testing.T) {
+	for cause, wantDrain := range map[error]bool{
+		fmt.Errorf("wrapped: %w", chubby.ErrLockLost):   false,
+		fmt.Errorf("wrapped: %w", chubby.ErrClosed):     false,
+		fmt.Errorf("formatted: %v", chubby.ErrLockLost): true,
+		fmt.Errorf("formatted: %v", chubby.ErrClosed):   true,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			node := chubbytest.NewCell(t, 1).Leader()
+			group, fail := context.WithCancelCause(t.Context())
+			drained := false
+			h := chubbyhttp.ToLeader(node.Client, "/job", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+				fail(cause)
+				time.Sleep(time.Second)
+				drained = r.Context().Err() == nil
+			}))
+			defer h.Close()
+			_ = node.RunLeader(group, "/job", []byte("n0:80"), func(ctx context.Context, l *chubby.Leadership) error {
+				return h.LeadWhile(ctx, l, func(context.Context, *chubby.Leadership) error {
+					synctest.Wait()
+					h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/", nil))
+					return nil
+				})
+			})
+			if drained != wantDrain {
+				t.Errorf("%v: the request drained: %v, want %v", cause, drained, wantDrain)
+			}
+		})
+	}
 }
