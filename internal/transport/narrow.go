@@ -12,9 +12,27 @@ import (
 // A route may pass small packets and lose large ones, as a tunnel does whose MTU is smaller than
 // both ends believe. Such a route is called narrow here. A leader's heartbeats then arrive and get
 // responses, but its entries never arrive.
+//
+// A slow connection or disk delays entries too, and must not cost the leadership. The difference is
+// that a peer ends a stream on which it receives nothing, and keeps a stream that is only slow. So
+// the age of a stream shows whether data gets through.
+//
+// On Linux, the peer ends such a stream later by maxWaitForProcess: its own small packets are
+// acknowledged, so it takes the sender for busy. A stream that ends at that age with calls pending
+// is called starved here. To demand that age of every stream would blame the route for a disk that
+// hangs while the stream is young. So an append stream must reach it only if the previous one has
+// starved while the peer responded to heartbeats and took no entries. Slowness does not cause that:
+//
+//   - A follower whose disk hangs keeps sending keepalives, so neither side ends the stream.
+//   - A slow or distant connection keeps delivering data, so neither side ends the stream.
+//   - A process that is paused for so long misses heartbeats too (recordContact).
+//
+// This node assumes that the peer waits as long as it would itself. If their HeartbeatTimeout or
+// SessionLease differ, a starved stream may count as working, and then the leader stays.
 
 // workingStreamTimeouts is the age, in stream timeouts, that a stream reaches only if data gets
-// through. A side that receives nothing ends the stream after one timeout.
+// through. A side that receives nothing ends the stream after one timeout, unless it waits for a
+// busy process; see hasStarved.
 const workingStreamTimeouts = 2
 
 const (
@@ -31,17 +49,31 @@ var errLargePacketsLost = errors.New(
 // minWorkingAge returns the age that a stream reaches only if data gets through on it.
 func (t *Transport) minWorkingAge(p purpose) time.Duration {
 	if p == wire.Snapshot {
-		return maxSnapshotSilence + workingStreamTimeouts*t.streamTimeout
+		return max(maxSnapshotSilence, t.maxWaitForProcess()) + workingStreamTimeouts*t.streamTimeout
 	}
 	return workingStreamTimeouts * t.streamTimeout
 }
 
-// streamHealth reports whether the link has an open stream, and whether the stream's age shows that
-// data gets through.
-func (l *link) streamHealth() (open, works bool) {
+// maxStarvedAge returns the age by which a peer ends a stream on which it receives nothing, even if
+// it waits for a busy process.
+func (t *Transport) maxStarvedAge() time.Duration {
+	return t.maxWaitForProcess() + workingStreamTimeouts*t.streamTimeout
+}
+
+// hasStarved reports whether a stream that was open for lived has ended as if the peer had waited in
+// vain for a busy process. A stream that ended sooner was broken by something else.
+func (s *Stream) hasStarved(lived time.Duration) bool {
+	return s.endedWithPendingCalls && lived > s.t.maxWaitForProcess() && lived <= s.t.maxStarvedAge()
+}
+
+// streamAge returns the age of the link's open stream, and whether there is one.
+func (l *link) streamAge() (age time.Duration, open bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.mu.stream != nil, l.mu.stream != nil && l.mu.stream.age() > l.t.minWorkingAge(l.purpose)
+	if l.mu.stream == nil {
+		return 0, false
+	}
+	return l.mu.stream.age(), true
 }
 
 // beginSnapshot notes that a snapshot waits for the peer.
@@ -66,12 +98,16 @@ func (p *peer) endSnapshot(s *Stream, err error) {
 	}
 }
 
-// recordStreamEnd counts streams that opened and then broke early with calls pending. After
-// maxBrokenStreams of them in a row, the route probably drops large packets, so the peer tries
+// recordStreamEnd counts streams that opened and then starved, or broke early with calls pending.
+// After maxBrokenStreams of them in a row, the route probably drops large packets, so the peer tries
 // another route. The caller holds l.mu.
 func (l *link) recordStreamEnd(s *Stream, lived time.Duration) {
+	old, starved := lived > l.t.minWorkingAge(l.purpose), s.hasStarved(lived)
+	if old && starved && l.purpose == wire.Append {
+		l.p.recordStarvedAppends(lived)
+	}
 	switch {
-	case errors.Is(s.Reason(), errSnapshotDone), lived > l.t.minWorkingAge(l.purpose):
+	case errors.Is(s.Reason(), errSnapshotDone), old && !starved:
 		l.mu.brokenStreams = 0
 		if l.purpose == wire.Append {
 			l.p.resetPendingSince()
@@ -116,11 +152,16 @@ func (t *Transport) Blocked(id raft.ServerID) time.Duration {
 	if p == nil {
 		return 0
 	}
-	_, works := p.links[wire.Append].streamHealth()
-	sendsSnapshot, snapshotWorks := p.links[wire.Snapshot].streamHealth()
+	appendAge, _ := p.links[wire.Append].streamAge()
+	snapshotAge, sendsSnapshot := p.links[wire.Snapshot].streamAge()
+	snapshotWorks := snapshotAge > t.minWorkingAge(wire.Snapshot)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	g := &p.mu.progress
+	works := appendAge > t.minWorkingAge(wire.Append)
+	if g.entriesLost {
+		works = appendAge > t.maxStarvedAge()
+	}
 	if g.needsSnapshot {
 		// It is not known yet whether a young stream works, so trust it unless the last one was
 		// lost.
@@ -138,7 +179,20 @@ func (p *peer) resetPendingSince() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if g := &p.mu.progress; !g.pendingSince.IsZero() {
-		g.pendingSince = time.Now()
+		g.pendingSince, g.entriesLost = time.Now(), false
+	}
+}
+
+// recordStarvedAppends records that an append stream has starved after it was open for lived. Its
+// entries count as lost only if they have waited for all that time, because a stream that has
+// carried some may have broken at that age by chance.
+func (p *peer) recordStarvedAppends(lived time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if g := &p.mu.progress; !g.pendingSince.IsZero() {
+		if g.entriesLost = time.Since(g.pendingSince) >= lived; !g.entriesLost {
+			g.pendingSince = time.Now()
+		}
 	}
 }
 
