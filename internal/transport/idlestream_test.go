@@ -104,7 +104,7 @@ func TestDeadIdleStreamBreaks(t *testing.T) {
 // A peer of an older release makes no offer to omit keepalives, so it gets several in each timeout.
 func TestOlderDiallerGetsAllKeepalives(t *testing.T) {
 	withLeader(t, func(t *testing.T, _ *memnet.Net, a, b *raftNode) {
-		s, err := a.t.openStream(t.Context(), b.t.Addr(), wire.RPC, b.t.Server())
+		s, err := a.t.openStreamWith(t.Context(), a.t.dial, b.t.Addr(), wire.RPC, b.t.Server())
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -30,6 +30,22 @@ func (n *Resolver) Dial(ctx context.Context, addr string, dial DialFunc) (net.Co
 	return conn, err
 }
 
+// OtherAddrs returns up to MaxDialAddrs addresses of the name in addr, without the machine at which
+// Dial has connected. It returns nil if addr has no name, or if the lookup fails.
+func (n *Resolver) OtherAddrs(ctx context.Context, addr string, connected net.Addr) []string {
+	host, port, ok := n.splitHostName(addr)
+	if !ok {
+		return nil
+	}
+	ips, err := n.lookupIPs(ctx, host)
+	if err != nil {
+		return nil
+	}
+	addrs := withPort(keepOneIPFamily(ips, connected), port)
+	addrs = slices.DeleteFunc(addrs, func(a string) bool { return a == connected.String() })
+	return addrs[:min(len(addrs), MaxDialAddrs)]
+}
+
 // rotateAddrs makes each dial start with another address of a name. The member that responded last
 // may be up but useless: a client whose member has lost the cell dials the name again to find
 // another member. Addresses of the family that the name service puts last stay last.

@@ -1,0 +1,60 @@
+package transport
+
+import (
+	"context"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/protocol/wire"
+)
+
+// otherAddrsDelay is how long callAnyAddr waits for a node that has accepted the connection.
+const otherAddrsDelay = 500 * time.Millisecond
+
+// callAnyAddr is CallAddr for a request that changes nothing, and that any node behind a DNS name
+// may respond to. A dial skips dead addresses, but the kernel accepts connections for a frozen
+// process. So if the response is late, callAnyAddr also asks the name's other addresses, all at once
+// because several may be frozen. It returns the first response, or else the error of the first call.
+func (t *Transport) callAnyAddr(
+	ctx context.Context, addr string, k wire.Kind, payload []byte,
+) (PeerInfo, []byte, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	var other struct {
+		sync.Once
+		responded bool
+		peer      PeerInfo
+		response  []byte
+	}
+	callOthers := func(connected net.Addr) {
+		select {
+		case <-time.After(otherAddrsDelay):
+		case <-ctx.Done():
+			return
+		}
+		for _, addr := range t.resolver.OtherAddrs(ctx, addr, connected) {
+			wg.Go(func() {
+				if peer, response, err := t.callAddrWith(ctx, t.dial, addr, k, payload); err == nil {
+					other.Do(func() { other.responded, other.peer, other.response = true, peer, response })
+					cancel()
+				}
+			})
+		}
+	}
+	dial := func(ctx context.Context, addr string) (net.Conn, error) {
+		conn, err := t.dial(ctx, addr)
+		if err == nil {
+			connected := conn.RemoteAddr()
+			wg.Go(func() { callOthers(connected) })
+		}
+		return conn, err
+	}
+	peer, response, err := t.callAddrWith(ctx, dial, addr, k, payload)
+	cancel()
+	wg.Wait()
+	if other.responded {
+		return other.peer, other.response, nil
+	}
+	return peer, response, err
+}
