@@ -31,6 +31,14 @@ func (t *Transport) Resolve(ctx context.Context, addr string) ([]string, error) 
 	return t.resolver.Resolve(ctx, addr, listen)
 }
 
+// BoundAddr returns the address that Listen has resolved to, or "" if the transport does not listen.
+func (t *Transport) BoundAddr() string {
+	if t.listener == nil {
+		return ""
+	}
+	return t.listener.Addr().String()
+}
+
 // dial connects to addr.
 func (t *Transport) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return t.dialWith(ctx, addr, t.cfg.Network.Dial)
