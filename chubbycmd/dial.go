@@ -33,6 +33,27 @@ func (c *invocation) dialQuorum(ctx context.Context) (*chubby.Client, error) {
 	return c.dialQuorumWithin(ctx, t, t.timeout)
 }
 
+// dialForWatch is dialQuorum for a command that follows changes. Such a command often starts at boot,
+// beside its member and before the other members. So if its only address responds, it waits for the
+// quorum without a limit, unless a flag, a variable or the settings file gives a timeout.
+func (c *invocation) dialForWatch(ctx context.Context) (*chubby.Client, error) {
+	t, err := c.resolveTarget()
+	if err != nil {
+		return nil, err
+	}
+	if len(t.addrs) > 1 || t.sources["timeout"] != "" {
+		return c.dialQuorumWithin(ctx, t, t.timeout)
+	}
+	client, err := c.dial(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// Wait here, so that a notice explains the wait. The command's own calls report any error.
+	defer c.startSlowDialNotice(t, noTimeLimit)()
+	_, _ = client.Epoch(ctx)
+	return client, nil
+}
+
 // noTimeLimit is the dial timeout of a command that waits for the cell indefinitely.
 const noTimeLimit time.Duration = math.MaxInt64
 
