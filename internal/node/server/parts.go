@@ -158,6 +158,18 @@ func (r *cursorTable) closeCursor(number uint64) {
 	}
 }
 
+// listBusySources returns the sources of one kind from which a call is getting a part.
+func (r *cursorTable) listBusySources(kind *cursorKind) (sources []partSource) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, c := range r.open {
+		if c.kind == kind && c.busy {
+			sources = append(sources, c.source)
+		}
+	}
+	return sources
+}
+
 func (r *cursorTable) closeAll() {
 	r.mu.Lock()
 	numbers := slices.Collect(maps.Keys(r.open))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"sync/atomic"
 	"time"
 
 	"github.com/chubbygo/chubby/internal/base/fault"
@@ -28,6 +29,7 @@ type watchSource struct {
 	conn  *clientConn
 	call  wire.WatchCall
 	watch *member.Watch
+	wait  atomic.Pointer[watchWait] // the client's last call for events, or nil
 }
 
 func (s *watchSource) firstPart(ctx context.Context) (part []byte, more bool, err error) {
@@ -45,7 +47,7 @@ func (s *watchSource) firstPart(ctx context.Context) (part []byte, more bool, er
 
 func (s *watchSource) nextPart(ctx context.Context, _ partCall) (part []byte, more bool, err error) {
 	c := s.conn
-	answer, err := c.collectEvents(ctx, s.watch)
+	answer, err := s.collectEvents(ctx)
 	if errors.Is(err, fault.ErrPermission) {
 		// A client of an older release ends its watch only for ErrLagged. After any other error it
 		// registers again at the same revision, which may fail in the same way forever.
@@ -67,26 +69,40 @@ func (s *watchSource) nextPart(ctx context.Context, _ partCall) (part []byte, mo
 }
 
 func (s *watchSource) close() {
+	s.replaceWait(nil)
 	if s.watch != nil {
 		s.watch.Close()
 	}
 }
 
-// collectEvents waits for the next events of w, and adds later events that are already available.
-func (c *clientConn) collectEvents(ctx context.Context, w *member.Watch) (answer wire.Watched, err error) {
+// replaceWait records the client's next call, which shows that it has received the last response.
+func (s *watchSource) replaceWait(next *watchWait) {
+	if last := s.wait.Swap(next); last != nil {
+		close(last.received)
+	}
+}
+
+// collectEvents waits for the watch's next events, and adds later events that are already available.
+func (s *watchSource) collectEvents(ctx context.Context) (answer wire.Watched, err error) {
+	c, w := s.conn, s.watch
 	wait, cancel := context.WithTimeout(ctx, wire.WatchTime)
 	defer cancel()
+	s.replaceWait(&watchWait{began: time.Now(), revision: w.Done, respond: cancel, received: make(chan struct{})})
 	// If this node falls behind the cell, respond early, so that the client learns of it. The random
 	// delay spreads the moves of thousands of clients over time.
 	defer context.AfterFunc(c.node.Current(), func() { time.AfterFunc(rand.N(wire.AnswerTime), cancel) })()
-	s, err := w.Next(wait)
+	seen, err := w.Next(wait)
 	if over := wait.Err(); over != nil && errors.Is(err, over) && ctx.Err() == nil {
-		return wire.Watched{Done: w.Done}, nil
+		// Changes of other paths do not wake the watch, so w.Done is as old as the wait. More updates it.
+		var more bool
+		if seen, more, err = w.More(); err == nil && !more {
+			return wire.Watched{Done: w.Done}, nil
+		}
 	}
 	size := 0
 	for err == nil {
-		for i := range s.Events {
-			e := &s.Events[i]
+		for i := range seen.Events {
+			e := &seen.Events[i]
 			size += int(e.Bytes())
 			answer.Events = append(answer.Events, wire.Event{
 				Kind:     uint8(e.Kind),
@@ -95,14 +111,14 @@ func (c *clientConn) collectEvents(ctx context.Context, w *member.Watch) (answer
 				Entry:    e.Entry(),
 			})
 		}
-		answer.Done, answer.Led = s.Done, s.Led
-		if s.Led || size > watchAnswerBytes {
+		answer.Done, answer.Led = seen.Done, seen.Led
+		if seen.Led || size > watchAnswerBytes {
 			break // A leader change ends the response, so it keeps its order among the events.
 		}
 		var more bool
-		s, more, err = w.More()
+		seen, more, err = w.More()
 		if err == nil && !more {
-			answer.Done = max(answer.Done, s.Done)
+			answer.Done = max(answer.Done, seen.Done)
 			break
 		}
 	}
