@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/chubbygo/chubby"
@@ -149,6 +150,40 @@ func TestSemaphoreQueueCountsDelayedPermitAsTaken(t *testing.T) {
 		must(t, err)
 		_, err = semaphore(t, cell.Node(1), 2).Acquire(within(t, 5*time.Second))
 		wantErr(t, err, context.DeadlineExceeded)
+	})
+}
+
+// A crowd that shares a Semaphore needs few watches, and uses the spare permit behind a head that never moves.
+func TestSemaphoreQueueServesCrowdWithFewWatches(t *testing.T) {
+	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
+		const permits, jobs = 2, 40
+		node, ctx := cell.Leader(), within(t, time.Minute)
+		seats := semaphore(t, node, permits)
+		held := acquireAll(t, seats, permits)
+		_, err := node.Lock(ctx, "/svc/sem")
+		must(t, err)
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		for range jobs {
+			wg.Go(func() {
+				seat, err := seats.Acquire(ctx)
+				if err == nil {
+					err = seat.Release(ctx)
+				}
+				if err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		awaitCondition(t, "all jobs wait", func() bool {
+			queue, err := node.LockInfo(ctx, "/svc/sem")
+			return err == nil && queue.Waiters == jobs
+		})
+		synctest.Wait()
+		if got := node.Status().Watchers; got > permits {
+			t.Errorf("%d waiting calls have %d watches, want at most %d", jobs, got, permits)
+		}
+		releaseAll(t, held)
 	})
 }
 

@@ -11,7 +11,8 @@ import (
 // The Place travels in the context of the Lock call, and of the questions about that call's position.
 type Place struct {
 	once   sync.Once
-	call   owner // set before queued is closed
+	call   owner  // set before queued is closed
+	ticket uint64 // set before queued is closed
 	queued chan struct{}
 }
 
@@ -27,11 +28,15 @@ func WithPlace(ctx context.Context) (context.Context, *Place) {
 // call gets the lock without waiting.
 func (p *Place) Queued() <-chan struct{} { return p.queued }
 
+// Ticket returns the revision at which the call joined the queue, which is sorted by these revisions.
+// Call it only after Queued is closed.
+func (p *Place) Ticket() uint64 { return p.ticket }
+
 // noteQueued records that call has joined its queue, if ctx carries a Place.
-func noteQueued(ctx context.Context, call owner) {
+func noteQueued(ctx context.Context, call owner, ticket uint64) {
 	if p, ok := ctx.Value(placeKey{}).(*Place); ok {
 		p.once.Do(func() {
-			p.call = call
+			p.call, p.ticket = call, ticket
 			close(p.queued)
 		})
 	}
