@@ -32,8 +32,9 @@ func (t *Transport) Resolve(ctx context.Context, addr string) ([]string, error) 
 }
 
 // BoundAddr returns the address that Listen has resolved to, or "" if the transport does not listen.
+// It also returns "" for a Network of the program, which may put a tunnel in front of its listener.
 func (t *Transport) BoundAddr() string {
-	if t.listener == nil {
+	if _, isTCP := t.cfg.Network.(TCP); !isTCP || t.listener == nil {
 		return ""
 	}
 	return t.listener.Addr().String()
