@@ -24,7 +24,7 @@ func (r *Joiner) warnOfOtherCells() {
 	life := r.config.Life
 	pause := pace.Backoff{Min: IntervalMax / 20, Max: IntervalMax}
 	var split notice.Condition
-	lastClean := time.Now()
+	began, lastClean := time.Now(), time.Now()
 	for {
 		switch addrs := r.findOtherCells(); {
 		case len(addrs) == 0 && len(r.cell.Configuration().Servers) > 1:
@@ -38,6 +38,9 @@ func (r *Joiner) warnOfOtherCells() {
 				"cause", "this node's cell began with this node alone, and a node with data never joins another cell; "+
 					"each cell elects its own leaders, and can grant the same locks",
 				"cure", "take a backup of each node, and then follow 'Two cells, or a new cell' in docs/operations.md")
+		}
+		if time.Since(began) > time.Minute {
+			pause.Max = rivalCellCheckInterval // A cell of one may never grow, and must be cheap when idle.
 		}
 		if life.Pause(life.Life(), pause.Next()) != nil {
 			return

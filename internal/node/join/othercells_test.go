@@ -89,8 +89,8 @@ func TestNodesThatStartedAloneWarnOfEachOther(t *testing.T) {
 	}
 }
 
-// A cell of one does not warn of empty nodes or of a cell with another name, and stops polling when
-// it has grown.
+// A cell of one does not warn of empty nodes or of a cell with another name. It polls rarely, and
+// stops when it has grown.
 func TestGrowingCellDoesNotWarnOfOtherCells(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)
@@ -103,11 +103,13 @@ func TestGrowingCellDoesNotWarnOfOtherCells(t *testing.T) {
 			defer w.mu.Unlock()
 			return w.lookups
 		}
-		time.Sleep(time.Minute)
+		if before, after := lookupsAfter(2*time.Minute), lookupsAfter(time.Minute); after-before > 3 {
+			t.Errorf("got %d lookups in an idle minute, want at most 3", after-before)
+		}
 		a.mu.Lock()
 		a.conf = append(a.conf, raft.Server{ID: "b.x", Address: "b:1"})
 		a.mu.Unlock()
-		if before, after := lookupsAfter(2*IntervalMax), lookupsAfter(time.Minute); after != before {
+		if before, after := lookupsAfter(time.Minute), lookupsAfter(time.Minute); after != before {
 			t.Errorf("got %d lookups after the cell has grown, want none", after-before)
 		}
 		if got := warnings.Load(); got != 0 {
