@@ -1,11 +1,12 @@
 package chubbyhttp
 
 import (
-	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"sync"
 	"time"
+	"weak"
 
 	"github.com/chubbygo/chubby"
 )
@@ -22,18 +23,28 @@ const (
 
 // readyPods remembers what the requests of the startup probe have learned about the ready pods.
 type readyPods struct {
-	dns resolver
-
 	mu sync.Mutex
 	// clearSince says since when each check of a Service has succeeded. A failure removes the entry.
 	clearSince map[string]time.Time
 	lastSeen   time.Time // when DNS last listed a ready pod that may be in a cell
 }
 
-// observe looks up the ready pods. It returns an error until DNS has shown for long enough that no
-// ready pod can be in a cell.
-func (r *readyPods) observe(ctx context.Context, service string, seen chubby.StartupStatus) error {
-	err := checkReadyPods(ctx, r.dns, service, seen)
+// readyPodsByNode maps a weak.Pointer[chubby.Node] to its *readyPods, until the node is collected.
+// A handler cannot keep this state, because a program may build a handler for each request.
+var readyPodsByNode sync.Map
+
+func loadReadyPods(node *chubby.Node) *readyPods {
+	key := weak.Make(node)
+	pods, loaded := readyPodsByNode.LoadOrStore(key, &readyPods{clearSince: make(map[string]time.Time)})
+	if !loaded {
+		runtime.AddCleanup(node, readyPodsByNode.Delete, any(key))
+	}
+	return pods.(*readyPods)
+}
+
+// record notes err, the result of checkReadyPods. It returns an error until DNS has shown for long
+// enough that no ready pod can be in a cell.
+func (r *readyPods) record(service string, err error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if errors.Is(err, errReadyPod) {

@@ -57,8 +57,8 @@ type resolver interface {
 }
 
 // serveStartup responds to the startup probe. service is the headless Service of the ready pods.
-func (p *statusPage) serveStartup(ctx context.Context, w http.ResponseWriter, pods *readyPods, service string) {
-	s := p.node.Status()
+func (p *statusPage) serveStartup(ctx context.Context, w http.ResponseWriter, dns resolver, service string) {
+	s, pods := p.node.Status(), loadReadyPods(p.node)
 	if s.Startup.NoCellFor == 0 {
 		pods.restartWait()
 	}
@@ -72,7 +72,7 @@ func (p *statusPage) serveStartup(ctx context.Context, w http.ResponseWriter, po
 		// The cell refuses the same calls without this node. Only a full disk is its own problem.
 		s.Refused = slices.DeleteFunc(s.Refused, func(r chubby.Refusal) bool { return r.Limit != "MinFreeDisk" })
 	case s.Startup.NoCellFor > 0: // The wait for the ready pods runs during the node's own wait.
-		err := pods.observe(ctx, service, s.Startup)
+		err := pods.record(service, checkReadyPods(ctx, dns, service, s.Startup))
 		if err != nil {
 			s.Waits += "; the rolling update must wait: " + err.Error()
 		} else if s = p.node.Status(); s.Startup.NoCellFor >= noCellTime { // The lookups took time.

@@ -317,6 +317,22 @@ func TestStartupWaitsOnlyOnce(t *testing.T) {
 	})
 }
 
+// The probe passes in a program that builds a handler for each request, and each node waits for itself.
+func TestStartupPassesWithNewHandlers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRollout(t)
+		r.list(old1, old2, new1, new2)
+		p, other := r.start(new1), r.start(new2)
+		p.pages = http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
+			Pages{}.newHandler("", p.Node, r).ServeHTTP(w, request)
+		})
+		r.awaitStartup(p)
+		if get(other.pages, startupPath, "").Code == http.StatusOK {
+			t.Error("the first request to another node has passed")
+		}
+	})
+}
+
 // A new pod passes the probe beside a survivor only if the next cell would inherit nothing from it.
 func TestStartupSparesNeededSurvivor(t *testing.T) {
 	keepKeys := func(o *chubby.Options) { o.KeepKeys = true }
