@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"strings"
@@ -18,37 +19,55 @@ func TestSystems(t *testing.T) {
 	for _, op := range openers() {
 		t.Run(op.name, func(t *testing.T) {
 			t.Parallel() // Most of the time goes by waiting for elections.
-			systems, err := open(t.Context(), []opener{op}, t.TempDir())
-			if err != nil {
-				t.Fatal(err)
-			}
-			s := systems[0]
-			defer func() {
-				if err := s.Close(); err != nil {
-					t.Errorf("close: %v", err)
+			// On a busy machine, a cell can lose its Raft leader. chubby repeats the calls that this
+			// interrupts, but the other systems fail them, so those systems get three attempts.
+			for attempt := 1; ; attempt++ {
+				err := runEachWorkload(t.Context(), op, t.TempDir())
+				if err == nil {
+					return
 				}
-			}()
-			for _, w := range workloads() {
-				steps, cleanup, err := w.prepare(t.Context(), s, w.place(s.Leader()))
-				if err != nil {
-					t.Fatalf("%s: prepare: %v", w.name(), err)
+				twoHolders := strings.Contains(err.Error(), "holders of an exclusive lock")
+				if attempt == 3 || twoHolders || strings.HasPrefix(op.name, "chubby") {
+					t.Fatal(err)
 				}
-				// Not measure, which refuses a slow machine's lack of figures: every step still runs once.
-				if _, err := run(t.Context(), steps, 0, 50*time.Millisecond); err != nil {
-					t.Errorf("%s: %v", w.name(), err)
-				}
-				if err := cleanup(); err != nil {
-					t.Errorf("%s: cleanup: %v", w.name(), err)
-				}
-			}
-			if _, err := s.Get(t.Context(), 0, "missing"); err == nil {
-				t.Error("Get of a missing key gave no error")
-			}
-			if got, err := s.StaleGet(t.Context(), 0, "missing"); got != "" || err != nil {
-				t.Errorf("StaleGet of a missing key = %q, %v", got, err)
+				t.Logf("attempt %d: %v", attempt, err)
 			}
 		})
 	}
+}
+
+// runEachWorkload opens a system, runs each workload for a moment, and reads a missing key.
+func runEachWorkload(ctx context.Context, op opener, dir string) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
+	defer cancel()
+	systems, err := open(ctx, []opener{op}, dir)
+	if len(systems) == 0 {
+		return err
+	}
+	s := systems[0]
+	defer func() { err = errors.Join(err, s.Close()) }()
+	if err != nil {
+		return err
+	}
+	for _, w := range workloads() {
+		leader := max(s.Leader(), 0) // during an election, any node will do
+		steps, cleanup, err := w.prepare(ctx, s, w.place(leader))
+		if err != nil {
+			return fmt.Errorf("%s: prepare: %w", w.name(), err)
+		}
+		// Not measure, which refuses a slow machine's lack of figures: every step still runs once.
+		_, err = run(ctx, steps, 0, 50*time.Millisecond)
+		if err := errors.Join(err, cleanup()); err != nil {
+			return fmt.Errorf("%s: %w", w.name(), err)
+		}
+	}
+	if _, err := s.Get(ctx, 0, "missing"); err == nil {
+		return errors.New("no error from Get of a missing key")
+	}
+	if got, err := s.StaleGet(ctx, 0, "missing"); got != "" || err != nil {
+		return fmt.Errorf("StaleGet of a missing key = %q, %v", got, err)
+	}
+	return nil
 }
 
 // fake is a system in memory that takes a millisecond for everything and keeps no value.
