@@ -71,8 +71,11 @@ func must[T any](v T, err error) T {
 }
 
 // await polls until done returns true, and fails if that takes longer than waitTimeout.
-func await(what string, done func() bool) {
-	for end := time.Now().Add(waitTimeout); !done(); time.Sleep(10 * time.Millisecond) {
+func await(what string, done func() bool) { poll(what, 10*time.Millisecond, waitTimeout, done) }
+
+// poll is like await, with the given interval and timeout.
+func poll(what string, interval, timeout time.Duration, done func() bool) {
+	for end := time.Now().Add(timeout); !done(); time.Sleep(interval) {
 		if time.Now().After(end) {
 			fail("waited in vain for %s", what)
 		}
@@ -109,9 +112,14 @@ func runLab(name string) {
 }
 
 // probe fails unless workers can start on the lab's machines, and the kernel supports lifelines:
-// the signed TCP connections from which members detect a crash.
+// the signed TCP connections from which members detect a crash. The gray cases need a packet filter
+// instead of lifelines.
 func (l *lab) probe() {
 	must(child.Output(child.Self("-h"), l.machines["a"].Enter))
+	if *gray {
+		dropPackets(large, randomTenth)
+		return
+	}
 	listener := must(net.Listen("tcp", "127.0.0.1:0"))
 	socket := must(lifeline.KernelSocket(must(net.Dial("tcp", listener.Addr().String()))))
 	check(socket.Sign([]byte("probe")))

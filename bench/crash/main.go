@@ -1,7 +1,8 @@
 //go:build linux
 
 // Crash tests ReleaseOnCrash. A lock holder that is killed must lose its lock at once, and a holder
-// that is alive must never be taken for dead, whatever the fault. See README.md.
+// that is alive must never be taken for dead, whatever the fault. With -gray, it tests a cell on a
+// network that fails partly. See README.md.
 //
 // The program runs in three roles. The command starts one lab for each test case. A lab is a process
 // that acts as the router of a private network, and starts workers on the machines behind it. A
@@ -27,6 +28,7 @@ var (
 	pause   = flag.Duration("pause", 0, "how long the cell is left idle before each kill")
 	clients = flag.Int("clients", 1000, "remote clients for the case memory")
 	short   = flag.Bool("short", false, "3 kills in each kill/ case, and each fault once for 3 s; four cases at a time")
+	gray    = flag.Bool("gray", false, "run the cases in which the network fails partly, instead of the others")
 	only    = flag.String("run", "", "run only the cases that match this regular expression")
 	labOf   = flag.String("lab", "", "for the program itself: run this case in the present namespaces")
 	work    = flag.String("worker", "", "for the program itself: be a worker with these settings")
@@ -39,6 +41,9 @@ type trial struct {
 }
 
 func trials() []trial {
+	if *gray {
+		return grayTrials()
+	}
 	all := []trial{
 		{"kill/member", func(l *lab) string { return killElected(l, anyMember) }},
 		{"kill/client", func(l *lab) string { return killElected(l, remoteClient) }},
@@ -90,6 +95,9 @@ func whyNoLab() string {
 	if _, err := exec.LookPath("ip"); err != nil {
 		return "the program ip is missing (iproute2)"
 	}
+	if _, err := exec.LookPath("nft"); err != nil && *gray {
+		return "the program nft is missing (nftables)"
+	}
 	if out, err := startLab(probeCase); err != nil {
 		return "this machine cannot run a lab: " + out
 	}
@@ -99,7 +107,7 @@ func whyNoLab() string {
 // runTrials runs the chosen cases. It reports whether at least one ran and none failed.
 func runTrials(chosen *regexp.Regexp) bool {
 	parallel := 1 // so that cases do not disturb each other's times
-	if *short {
+	if *short || *gray {
 		parallel = 4
 	}
 	semaphore := make(chan struct{}, parallel)

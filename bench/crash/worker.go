@@ -38,12 +38,14 @@ const (
 	orderCampaign = "campaign"
 	orderPanic    = "panic"
 	orderAllocate = "allocate" // allocate memory until the kernel kills the worker
+	orderWrite    = "write"    // keep writing small and large values
 
 	// The worker responds to these orders with a report.
 	orderStatus   = "status"
 	orderMemory   = "memory"
 	orderClose    = "close"    // close the descriptors of the worker's lifelines
 	orderTransfer = "transfer" // try to become the Raft leader
+	orderHealth   = "health"   // run "chubby status"
 )
 
 const (
@@ -64,6 +66,9 @@ type report struct {
 	Lifelines  int // the number of lifelines that the member watches
 	Closed     int // the number of descriptors that orderClose closed
 	Resident   int // resident memory in bytes
+
+	Written, Failed int64  // the writes that have succeeded and failed since orderWrite
+	Health          string // the output of "chubby status"
 }
 
 // board is memory that all processes of a lab share.
@@ -82,7 +87,7 @@ func openBoard(path string) *board {
 
 func sendReport(r report) { fmt.Printf("%s\n", must(json.Marshal(r))) }
 
-var secret = bytes.Repeat([]byte("for this lab only "), 2)
+var secret = bytes.Repeat([]byte("for this lab only."), 2)
 
 func runWorker(arg string) {
 	var s settings
@@ -107,12 +112,18 @@ func runWorker(arg string) {
 	for range s.Crowd {
 		must(dial(s).Session(context.Background()))
 	}
+	var load writeLoad
 	for orders := bufio.NewScanner(os.Stdin); orders.Scan(); {
 		var r report
 		switch orders.Text() {
 		case orderCampaign:
 			go campaign(client, shared)
 			continue
+		case orderWrite:
+			go load.run(client, "/"+s.Machine)
+			continue
+		case orderHealth:
+			r.Health = runStatusCommand(s)
 		case orderPanic:
 			panic(panicText)
 		case orderAllocate:
@@ -130,6 +141,7 @@ func runWorker(arg string) {
 			must(client.NewSession(context.Background(), chubby.SessionOptions{}))
 		}
 		r.Crash = client.CrashStatus()
+		r.Written, r.Failed = load.written.Load(), load.failed.Load()
 		if node != nil {
 			s := node.Status()
 			r.RaftLeader, r.Ready, r.Waiters = s.LeaderID, s.Ready, s.Waiters
