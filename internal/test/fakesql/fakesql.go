@@ -9,6 +9,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"io"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -49,22 +50,39 @@ type Server struct {
 	testEnded <-chan struct{}
 	row       chan struct{} // capacity 1; a send locks the row
 	orphans   sync.WaitGroup
+
+	generation   atomic.Int64 // the last one that was committed to the row
+	cuts         atomic.Int64 // calls of CutConnections
+	stalledUntil atomic.Pointer[time.Time]
 }
 
 // New returns a Server that stops when the test ends.
 func New(t *testing.T) *Server {
 	s := &Server{testEnded: t.Context().Done(), row: make(chan struct{}, 1)}
+	s.generation.Store(1)
 	s.DB = sql.OpenDB(s)
 	t.Cleanup(func() { s.DB.Close(); s.orphans.Wait() })
 	return s
 }
 
+// CutConnections makes the connections that are open or opening die at their next statement, as
+// after a failover. With IgnoresContext an open transaction may finish first: database/sql would wait
+// for its statement on a mutex, which stops virtual time.
+func (s *Server) CutConnections() { s.cuts.Add(1) }
+
+// Stall holds all statements back for d. It returns at once.
+func (s *Server) Stall(d time.Duration) {
+	until := time.Now().Add(d)
+	s.stalledUntil.Store(&until)
+}
+
 // Connect implements driver.Connector.
 func (s *Server) Connect(ctx context.Context) (driver.Conn, error) {
+	c := &conn{server: s, cuts: s.cuts.Load()}
 	if err := sleep(ctx, s.ConnectTime); err != nil {
 		return nil, err
 	}
-	return &conn{server: s}, nil
+	return c, nil
 }
 
 // Driver implements driver.Connector.
@@ -86,6 +104,7 @@ func (s *Server) lockRow(ctx context.Context) error {
 
 type conn struct {
 	server *Server
+	cuts   int64 // those of the server when the connection was opened
 	broken bool
 	tx     transaction
 }
@@ -93,6 +112,8 @@ type conn struct {
 type transaction struct {
 	ctx                         context.Context // that of BEGIN; nil outside a transaction
 	aborted, hasRow, hasTimeout bool
+	generation                  int64 // what the transaction has tried to write to the row, or 0
+	isStale                     bool  // the row has a newer generation, so the UPDATE has changed nothing
 	savepoint                   *transaction
 	idleSince                   time.Time
 }
@@ -126,12 +147,17 @@ func (c *conn) ExecContext(ctx context.Context, query string, _ []driver.NamedVa
 		<-ctx.Done()
 		return driver.RowsAffected(1), nil
 	}
-	return driver.RowsAffected(1), c.send(ctx, query)
+	err := c.send(ctx, query)
+	if c.tx.isStale {
+		return driver.RowsAffected(0), err
+	}
+	return driver.RowsAffected(1), err
 }
 
 func (c *conn) QueryContext(ctx context.Context, query string, _ []driver.NamedValue) (driver.Rows, error) {
 	skips := strings.HasSuffix(query, "SKIP LOCKED") && len(c.server.row) > 0
-	return &rows{done: skips || c.server.LacksRow.Load()}, c.send(ctx, query)
+	result := &rows{done: skips || c.server.LacksRow.Load(), generation: c.server.generation.Load()}
+	return result, c.send(ctx, query)
 }
 
 // send makes one round trip.
@@ -141,13 +167,22 @@ func (c *conn) send(ctx context.Context, query string) (err error) {
 		return driver.ErrBadConn
 	}
 	defer func() { c.broken = err != nil && ctx.Err() != nil }()
-	if strings.HasPrefix(query, s.DiesAt) && s.Deaths.Add(-1) >= 0 {
+	isCut := c.cuts != s.cuts.Load() && (c.tx.ctx == nil || !s.IgnoresContext)
+	if isCut || strings.HasPrefix(query, s.DiesAt) && s.Deaths.Add(-1) >= 0 {
 		if s.IgnoresContext {
 			<-s.testEnded
 			return io.ErrUnexpectedEOF
 		}
-		<-ctx.Done()
-		return ctx.Err()
+		select {
+		case <-ctx.Done():
+		case <-s.testEnded:
+		}
+		return cmp.Or(ctx.Err(), io.ErrUnexpectedEOF)
+	}
+	if until := s.stalledUntil.Load(); until != nil {
+		if err := sleep(ctx, time.Until(*until)); err != nil {
+			return err
+		}
 	}
 	if s.Delay > 0 && strings.HasPrefix(query, s.SlowAt) {
 		if err := sleep(ctx, s.Delay); err != nil {
@@ -174,7 +209,12 @@ func (c *conn) send(ctx context.Context, query string) (err error) {
 
 func (c *conn) execute(ctx context.Context, statement string) error {
 	switch {
-	case statement == "ROLLBACK", statement == "COMMIT" && !c.tx.aborted:
+	case statement == "ROLLBACK":
+		c.endTx()
+	case statement == "COMMIT" && !c.tx.aborted:
+		if c.tx.generation > 0 && !c.tx.isStale {
+			c.server.generation.Store(c.tx.generation)
+		}
 		c.endTx()
 	case strings.HasPrefix(statement, "ROLLBACK TO") && c.tx.savepoint != nil:
 		c.tx = *c.tx.savepoint
@@ -197,9 +237,21 @@ func (c *conn) execute(ctx context.Context, statement string) error {
 	case strings.HasPrefix(statement, "INSERT"):
 		c.server.LacksRow.Store(false)
 	case strings.HasPrefix(statement, "UPDATE") && c.tx.ctx != nil && !c.tx.hasRow:
-		return c.lockRow(ctx)
+		if err := c.lockRow(ctx); err != nil {
+			return err
+		}
+		return c.compareGeneration(statement)
 	}
 	return nil
+}
+
+// compareGeneration evaluates the condition of sqlfence's UPDATE. It ignores epochs.
+func (c *conn) compareGeneration(statement string) (err error) {
+	if _, number, ok := strings.Cut(statement, "generation <= "); ok {
+		c.tx.generation, err = strconv.ParseInt(strings.TrimSuffix(number, ")"), 10, 64)
+		c.tx.isStale = c.tx.generation < c.server.generation.Load()
+	}
+	return err
 }
 
 func (c *conn) lockRow(ctx context.Context) error {
@@ -226,8 +278,11 @@ func (c *conn) endTx() {
 	c.tx = transaction{}
 }
 
-// rows is the row of a lock, with epoch 1 and generation 1, or nothing.
-type rows struct{ done bool }
+// rows is the row of a lock, with epoch 1, or nothing.
+type rows struct {
+	done       bool
+	generation int64
+}
 
 func (r *rows) Columns() []string { return []string{"epoch", "generation"} }
 func (r *rows) Close() error      { return nil }
@@ -236,7 +291,7 @@ func (r *rows) Next(dest []driver.Value) error {
 	if r.done {
 		return io.EOF
 	}
-	r.done, dest[0], dest[1] = true, int64(1), int64(1)
+	r.done, dest[0], dest[1] = true, int64(1), r.generation
 	return nil
 }
 
