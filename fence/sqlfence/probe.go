@@ -10,9 +10,11 @@ import (
 
 const (
 	probeInterval   = time.Second
+	probeTimeoutMin = 5 * time.Millisecond
 	probeTimeoutMax = 16 * time.Second
 	// freeProbes probes take more round trips than a turn, so a slow database does not look dead.
 	freeProbes = 6
+	probePause = probeInterval / freeProbes
 	// openingProbesMax limits the probes that hang in a stalled database, if the driver ignores contexts.
 	openingProbesMax = 3
 )
@@ -53,16 +55,23 @@ func (q *queue) detectDeadTurn(ctx context.Context, pause time.Duration) bool {
 		if !await(ctx, time.After(pause)) {
 			return false
 		}
-		pause = probeInterval / freeProbes
+		pause = probePause
 		result := q.probeWithin(ctx, timeout)
 		q.rowLocked.Store(result == probeLocked)
+		shorter := max(timeout*7/10, probeTimeoutMin)
+		timeout = max(timeout, probeInterval)
 		switch {
 		case result == probeFree:
 			free++
 		case result != probeTimedOut:
 			pause = probeInterval
-		case pooled > 0: // the pool's idle connections may all be dead, so go through them quickly
-			pooled--
+		case pooled > 0:
+			// The pool's idle connections may all be dead, and each timeout closes one. The timeouts
+			// shrink, so that a short stall closes only a few connections, and yet 100 take less than 4 s.
+			// After that, linger may end the turn, and the next turn would start over.
+			if pooled--; pooled > 0 && q.row.db.Stats().Idle > 0 {
+				timeout, pause = shorter, 0
+			}
 		default: // each further probe opens a connection to a database that is in trouble
 			timeout = min(2*timeout, probeTimeoutMax)
 		}
@@ -70,10 +79,13 @@ func (q *queue) detectDeadTurn(ctx context.Context, pause time.Duration) bool {
 	return true
 }
 
-// probeWithin makes a probe, and returns after timeout even if the driver does not. A probe that stays
+// probeWithin makes a probe, and returns even if the driver ignores timeout. A probe that stays
 // behind ends with its connection. It has either taken an idle connection, of which the pool has only
-// so many, or is one of openingProbesMax.
+// so many, or is one of openingProbesMax. probeWithin waits for such a probe for more than
+// probeInterval, so that short timeouts do not use up the pool of a database that only stalls.
 func (q *queue) probeWithin(ctx context.Context, timeout time.Duration) probeResult {
+	waiting, stopWaiting := context.WithTimeout(ctx, max(timeout, probeInterval)+probePause)
+	defer stopWaiting()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	opens := q.row.db.Stats().Idle == 0
@@ -96,7 +108,7 @@ func (q *queue) probeWithin(ctx context.Context, timeout time.Duration) probeRes
 		if ctx.Err() == nil {
 			return result
 		}
-	case <-ctx.Done():
+	case <-waiting.Done():
 	}
 	return probeTimedOut
 }
