@@ -38,7 +38,7 @@ type beginFunc func(context.Context) (*sql.Tx, error)
 // lockRow takes over the caller's turn, and calls begin in it. If it returns nil, the caller must
 // call runWork.
 func (a *attempt) lockRow(ctx context.Context, patience time.Duration, begin beginFunc) error {
-	txCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	txCtx, cancel := newTxContext(ctx)
 	a.cancel = cancel
 	result := make(chan error)
 	_, leave := a.q.turns.enter(a.q.row) // later calls must find this turn, even if the caller has left
@@ -51,7 +51,7 @@ func (a *attempt) lockRow(ctx context.Context, patience time.Duration, begin beg
 		}
 		<-a.q.turn
 		leave()
-		if err != nil || !a.isHopeless(ctx) {
+		if left, isLate := a.timeLeft(ctx); err != nil || !isLate || a.q.backlog.admit(left) {
 			select {
 			case result <- err:
 				return
@@ -59,7 +59,9 @@ func (a *attempt) lockRow(ctx context.Context, patience time.Duration, begin beg
 			}
 		}
 		if err == nil {
-			a.end()
+			// linger would let a rollback on a dead connection hang for as long as it keeps the row locked.
+			defer time.AfterFunc(lingerTime, cancel).Stop()
+			a.end(txCtx)
 		}
 	}()
 	select {
@@ -90,28 +92,26 @@ func (a *attempt) timeLeft(ctx context.Context) (left time.Duration, isLate bool
 	return left, ok && left < time.Since(a.arrived)
 }
 
-// isHopeless reports whether the call is late, and an earlier one has timed out with as much time
-// left. In a backlog, each call gets the row just before its deadline. If each lost its connection in
-// its work, the time for connecting could keep the backlog for ever.
-func (a *attempt) isHopeless(ctx context.Context) bool {
-	left, isLate := a.timeLeft(ctx)
-	return isLate && left <= time.Duration(a.q.tooLittleTime.Load())
-}
-
 // runWork runs work in the transaction, and commits it.
-func (a *attempt) runWork(ctx context.Context, work func(*sql.Tx) error) error {
-	defer a.end()
-	defer context.AfterFunc(ctx, a.cancel)()
+func (a *attempt) runWork(ctx context.Context, work func(*sql.Tx) error) (err error) {
+	defer context.AfterFunc(ctx, a.cancel)() // must outlast the rollback, which pgx bounds by that context
+	defer a.end(ctx)
 	if left, isLate := a.timeLeft(ctx); isLate {
+		began := time.Now()
 		defer func() {
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-				a.q.tooLittleTime.Store(int64(left))
+				a.q.backlog.recordTimeout(left)
+			} else if err == nil {
+				a.q.backlog.recordWork(time.Since(began))
 			}
 		}()
 	}
 	stop := context.AfterFunc(ctx, a.markEnded) // database/sql then rolls back, even if work hangs
-	err := work(a.tx)
+	err = work(a.tx)
 	stop()
+	if errors.Is(err, sql.ErrTxDone) && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return fmt.Errorf("%w: %w", err, ctx.Err()) // a statement without ctx does not say why tx has ended
+	}
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return err
 	}
@@ -124,9 +124,12 @@ func (a *attempt) runWork(ctx context.Context, work func(*sql.Tx) error) error {
 	return err
 }
 
-// end rolls the transaction back, unless it was committed.
-func (a *attempt) end() {
-	_ = a.tx.Rollback() // a failed rollback adds nothing to the result
+// end rolls the transaction back, unless it was committed. If ctx has ended, end leaves the rollback
+// to database/sql and does not wait, because some drivers cannot interrupt a rollback.
+func (a *attempt) end(ctx context.Context) {
+	if ctx.Err() == nil {
+		_ = a.tx.Rollback() // a failed rollback adds nothing to the result
+	}
 	a.markEnded()
 	a.cancel()
 }

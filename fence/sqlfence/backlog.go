@@ -1,0 +1,53 @@
+package sqlfence
+
+import (
+	"cmp"
+	"sync"
+	"time"
+)
+
+// skipTime is how long late calls may skip their work after a timeout. Skipping must end by itself,
+// because the calls of a healthy load can be late for as long as that load lasts.
+const skipTime = 3 * time.Second
+
+// backlog decides whether a late call, which has less time left than it has waited, skips its work.
+// In a backlog, each call gets the row just before its deadline. If each lost its connection in its
+// work, the time for connecting could keep the backlog for ever.
+type backlog struct {
+	mu            sync.Mutex
+	tooLittleTime time.Duration // the most time that has proved too short for work; 0 before a timeout
+	lastTimeout   time.Time     // when a late call last timed out, or would have in its work
+	usualWork     time.Duration // a moving average of the time for work and commit
+}
+
+// admit lets a late call work, unless calls are timing out and the time left has proved too short.
+func (b *backlog) admit(left time.Duration) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if left <= 0 { // connecting may have taken longer than skipTime
+		b.lastTimeout = time.Now()
+	}
+	if left > b.tooLittleTime || time.Since(b.lastTimeout) >= skipTime {
+		return true
+	}
+	if left < b.usualWork { // or a lasting overload would lose connections after each skipTime
+		b.lastTimeout = time.Now()
+	}
+	return false
+}
+
+// recordTimeout notes that the time left was too short for the work of a late call.
+func (b *backlog) recordTimeout(left time.Duration) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	// Without usualWork, each timeout of a regular load could raise the limit by mere microseconds.
+	b.tooLittleTime = max(b.tooLittleTime, left, b.usualWork)
+	b.lastTimeout = time.Now()
+}
+
+// recordWork notes how long a late call that succeeded took for its work and its commit.
+func (b *backlog) recordWork(took time.Duration) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.usualWork = (15*cmp.Or(b.usualWork, took) + took) / 16
+}

@@ -1,0 +1,37 @@
+package sqlfence
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// After a timeout, late calls skip their work only for as long as some calls have too little time.
+func TestBacklogSkipsWorkOnlyWhileTimeIsShort(t *testing.T) {
+	const work, enough = 100 * time.Millisecond, 500 * time.Millisecond
+	for name, c := range map[string]struct {
+		gap, left time.Duration // of the calls after the timeout
+		want      bool
+	}{
+		"healthy load":    {gap: time.Second, left: enough, want: true},
+		"overload":        {gap: time.Second, left: work / 2},
+		"slow connecting": {gap: 2 * skipTime, left: -time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var b backlog
+				for range 50 {
+					b.recordWork(work)
+				}
+				b.recordTimeout(enough)
+				for range 5 {
+					time.Sleep(c.gap)
+					b.admit(c.left)
+				}
+				if got := b.admit(enough); got != c.want {
+					t.Errorf("admit returns %v, want %v", got, c.want)
+				}
+			})
+		})
+	}
+}
