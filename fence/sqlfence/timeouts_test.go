@@ -218,3 +218,99 @@ func TestDoFailsIfContextEndsDuringCommit(t *testing.T) {
 		}
 	})
 }
+
+// Guard.Do returns at its deadline if the connection dies at the rollback.
+func TestDeadlineBoundsRollback(t *testing.T) {
+	for name, outlastsDeadline := range map[string]bool{"work fails with pgx": false, "work times out with lib/pq": true} {
+		t.Run(name, func(t *testing.T) {
+			withPayer(t, func(t *testing.T, p payer) {
+				p.server.DiesAt, p.server.IgnoresContext = "ROLLBACK", outlastsDeadline
+				p.server.Deaths.Store(1)
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				began := time.Now()
+				err := p.guard.Do(ctx, p.server.DB, payerToken, func(*sql.Tx) error {
+					if outlastsDeadline {
+						<-ctx.Done()
+					}
+					return errDeclined
+				})
+				if err != errDeclined || time.Since(began) != time.Second {
+					t.Errorf("got %v after %v, want the error of the work after 1s", err, time.Since(began))
+				}
+			})
+		})
+	}
+}
+
+// Calls of Guard.Do continue if the connection dies at the rollback for a call that has already left.
+func TestDoGivesUpRollbackOfCallThatHasLeft(t *testing.T) {
+	withPayer(t, func(t *testing.T, p payer) {
+		p.server.DiesAt = "ROLLBACK"
+		p.server.Deaths.Store(1)
+		defer p.holdRow(1500 * time.Millisecond)()
+		if failed := p.payFor(15*time.Second, 300*time.Millisecond, time.Second); failed > 0 {
+			t.Errorf("%d calls failed 8 s after the connection died", failed)
+		}
+	})
+}
+
+// Guard.Do reports a deadline as DeadlineExceeded, beside the work's own error, even if the work's
+// statements have no context.
+func TestDoReportsDeadlineOfStatementsWithoutContext(t *testing.T) {
+	for name, work := range map[string]func(*sql.Tx) error{
+		"reading rows": func(tx *sql.Tx) error {
+			rows, err := tx.Query("SELECT")
+			if err != nil {
+				return err
+			}
+			defer rows.Close()
+			for rows.Next() {
+				time.Sleep(2 * time.Second)
+			}
+			return rows.Err()
+		},
+		"between statements": func(tx *sql.Tx) error {
+			time.Sleep(2 * time.Second)
+			_, err := tx.Exec("INSERT")
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withPayer(t, func(t *testing.T, p payer) {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				err := p.guard.Do(ctx, p.server.DB, payerToken, func(tx *sql.Tx) error {
+					return errors.Join(errDeclined, work(tx))
+				})
+				if !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, errDeclined) || errors.Is(err, context.Canceled) {
+					t.Errorf("got %q, want DeadlineExceeded and the error of the work, but not Canceled", err)
+				}
+			})
+		})
+	}
+}
+
+// Calls of Guard.Do succeed 8 s after all idle connections of a large pool have died.
+func TestDoGetsPastLargeDeadPool(t *testing.T) {
+	withPayer(t, func(t *testing.T, p payer) {
+		fillPool(t, p.server.DB, 100)
+		p.server.CutConnections()
+		if failed := p.payFor(12*time.Second, 100*time.Millisecond, 500*time.Millisecond); failed > 0 {
+			t.Errorf("%d calls failed", failed)
+		}
+	})
+}
+
+// Guard.Do uses at most five connections of a pool that is silent for 5 s, if the driver ignores contexts.
+func TestDoLeavesSilentPoolToOthers(t *testing.T) {
+	withPayer(t, func(t *testing.T, p payer) {
+		p.server.IgnoresContext = true
+		fillPool(t, p.server.DB, 25)
+		p.server.CutConnections()
+		p.payFor(4*time.Second, 100*time.Millisecond, time.Second)
+		if got := p.server.DB.Stats().InUse; got > 5 {
+			t.Errorf("%d connections are in use, want at most 5", got)
+		}
+	})
+}
