@@ -36,3 +36,25 @@ func TestReportMarksCostsThatGrowFasterThanLogarithm(t *testing.T) {
 		t.Errorf("got\n%s\nwant\n%s", out.String(), want)
 	}
 }
+
+// The benchmark of elections prints the costs of each size, with and without Priority.
+func TestElectionsAreMeasuredInBothModes(t *testing.T) {
+	var out strings.Builder
+	if err := (electionPlan{sizes: []int{3}, limit: 5 * time.Minute}).run(t.Context(), &out); err != nil {
+		t.Fatal(err)
+	}
+	if got := strings.Count(out.String(), " ms, "); got != 2*3 {
+		t.Errorf("%d costs, want three in each mode:\n%s", got, &out)
+	}
+}
+
+// A number of elections that exceeds the time limit is reported as unfinished, and is no error.
+func TestElectionsOverTimeLimitAreUnfinished(t *testing.T) {
+	var out strings.Builder
+	if err := (electionPlan{sizes: []int{3}, limit: 0}).run(t.Context(), &out); err != nil {
+		t.Fatal(err)
+	}
+	if got := strings.Count(out.String(), "| unfinished | unfinished | unfinished |"); got != 2 {
+		t.Errorf("%d unfinished rows, want 2:\n%s", got, &out)
+	}
+}
