@@ -51,6 +51,9 @@ func TestStatusPageMarksIncompleteCountOfWaiters(t *testing.T) {
 			node := s.Cell.Node(0)
 			pages := chubbyhttp.Handler("", node)
 			s.wantText(fetch(pages, "/", ""), want)
+			s.wantText(fetch(pages, "/", "text/html"), want)
+			s.wantText(fetch(pages, "/?q=tenants/7", "text/html"), "held, at least")
+			s.wantText(fetch(chubbyhttp.Pages{HideNames: true}.Handler("", node), "/", "text/html"), "held, at least")
 		})
 	}
 }
