@@ -59,18 +59,22 @@ func (s *survey) describeFailingCalls(ids []string) Finding {
 			"; the fault is probably on the host of the Raft leader " + leader,
 		Cure: "check the network of " + leader + networkFaults + ", and check its load",
 	}
-	if len(ids) == 1 && ids[0] != s.leaderID { // the other members may just make no calls
+	spare, _ := s.countSpareVoters()
+	switch {
+	case len(ids) == 1 && ids[0] != s.leaderID:
+		// The other members may just make no calls. If the follower's own host has the fault, then that
+		// follower must not take over, and stopping the Raft leader would stop the cell.
 		f.Text += " or of " + Escape(ids[0])
 		f.Cure = "check the network of " + leader + " and " + Escape(ids[0]) + networkFaults
-	}
-	// A single stalled follower must not take over, because its own host may have the fault.
-	successor := s.otherFollowerID(ids)
-	if successor == "" && len(ids) > 1 {
-		successor = s.otherFollowerID(nil)
-	}
-	if successor != "" {
-		f.Cure += ". First move the Raft leadership, unless you have just done so:"
-		f.Type = []string{s.view.commandLine("transfer", successor)}
+		if successor := s.otherFollowerID(ids); successor != "" {
+			f.Cure += ". To rule out " + leader + ", move the Raft leadership once:"
+			f.Type = []string{s.view.commandLine("transfer", successor)}
+		}
+	case spare > 0 && len(ids) > 1:
+		// A transfer from another host would need the connections that fail. On a saturated link, the
+		// successor may not catch up in time either.
+		f.Cure = "on the host of " + leader + ", run chubby transfer --addrs " + Escape(Quote(s.memberAddr(s.leaderID))) +
+			"; if that fails, stop " + leader + ". Then " + f.Cure
 	}
 	return f
 }

@@ -22,7 +22,12 @@ func TestStalledMembersAndLikelyHostAreNamed(t *testing.T) {
 		{"both followers of a Raft leader that gives no status", func(f *fixture) {
 			f.status(1).Stalled, f.status(2).Stalled = true, true
 			f.lose(context.DeadlineExceeded, 0, 0)
-		}, "one may fail", "on web-1 and web-2; the fault is probably on the host of the Raft leader web-0", "chubby transfer web-1"},
+		}, "one may fail", "on web-1 and web-2; the fault is probably on the host of the Raft leader web-0", "stop web-0"},
+		{"no spare voter", func(f *fixture) {
+			f.status(0).Stalled, f.status(1).Stalled = true, true
+			f.status(0).Members[2].Voter = false
+		},
+			"none may fail", "the host of the Raft leader web-0", "check the network of web-0"},
 		{"no log", func(f *fixture) { f.status(0).Members[2].GetsNoLog, f.status(2).Stalled = true, true },
 			"none may fail", "web-2 gets heartbeats but no log entries from the Raft leader web-0", "check the network of web-2"},
 		{"no log for anybody", func(f *fixture) { f.status(0).Members[1].GetsNoLog, f.status(0).Members[2].GetsNoLog = true, true },
