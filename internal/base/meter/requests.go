@@ -3,6 +3,7 @@ package meter
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,6 +12,9 @@ import (
 // minJudgedWait is the least that a caller must have waited for its request to count as failed. A
 // request that was given up sooner may never have been sent.
 const minJudgedWait = 20 * time.Millisecond
+
+// slowRequest is the time from which a request has used much of an ordinary deadline.
+const slowRequest = 500 * time.Millisecond
 
 // Requests measures one kind of request. It keeps only counters, so a request allocates nothing.
 // Use NewRequests, because the zero value has no clock.
@@ -42,6 +46,10 @@ type Requests struct {
 		unanswered      Request       // the first that was given up since the last response; may be zero
 		ended           uint64        // the count of Took at the last Check
 		givenUp, failed int           // since the last Check
+		exhausted       int           // since the last Check
+
+		// The deadlines of the last slow requests whose callers allowed the limit, the newest first.
+		slowDeadlines [16]time.Time
 	}
 }
 
@@ -56,6 +64,10 @@ type Request struct {
 type Outcomes struct {
 	Answered, Failed int           // a request that was given up but has not failed is in neither
 	Oldest           time.Duration // some request has been in progress for at least this long
+
+	// Exhausted counts requests that timed out early and have not failed, although their caller allowed
+	// the limit: a slow request under the same deadline had used up the time.
+	Exhausted int
 }
 
 // NewRequests returns a Requests that has counted nothing.
@@ -74,15 +86,29 @@ func (r *Requests) End(ctx context.Context, q Request, err error) {
 	q.pending.Add(-1)
 	if err == nil || ctx.Err() == nil {
 		r.Took.Observe(now - q.began)
+		if now-q.began >= slowRequest {
+			r.recordSlow(ctx, q)
+		}
 		return
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) || ctx.Value(remoteKey{}) != nil {
 		r.TimedOut.Add(1)
 	}
-	r.recordGivenUp(q, now)
+	r.recordGivenUp(ctx, q, now)
 }
 
-func (r *Requests) recordGivenUp(q Request, now time.Duration) {
+func (r *Requests) recordSlow(ctx context.Context, q Request) {
+	deadline, ok := ctx.Deadline()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if ok && deadline.Sub(r.origin)-q.began >= r.mu.limit {
+		copy(r.mu.slowDeadlines[1:], r.mu.slowDeadlines[:])
+		r.mu.slowDeadlines[0] = deadline
+	}
+}
+
+func (r *Requests) recordGivenUp(ctx context.Context, q Request, now time.Duration) {
+	deadline, ok := ctx.Deadline()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	waited := now - q.began
@@ -102,6 +128,8 @@ func (r *Requests) recordGivenUp(q Request, now time.Duration) {
 	}
 	if now < r.mu.troubleUntil {
 		r.mu.failed++
+	} else if ok && !time.Now().Before(deadline) && slices.ContainsFunc(r.mu.slowDeadlines[:], deadline.Equal) {
+		r.mu.exhausted++
 	}
 }
 
@@ -128,6 +156,7 @@ func (r *Requests) Check(limit time.Duration) Outcomes {
 	_, ended, _ := r.Took.Read()
 	o := Outcomes{Answered: int(ended-r.mu.ended) - r.mu.givenUp, Failed: r.mu.failed, Oldest: now - r.mu.generationBegan}
 	r.mu.limit, r.mu.ended, r.mu.givenUp, r.mu.failed = limit, ended, 0, 0
+	o.Exhausted, r.mu.exhausted = r.mu.exhausted, 0
 	return o
 }
 

@@ -4,8 +4,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/chubbygo/chubby/internal/base/meter"
 )
 
@@ -17,6 +15,9 @@ const (
 	minRequestLimit = 1900 * time.Millisecond
 	// hangMargin is how long after the limit a request whose caller still waits counts as hanging.
 	hangMargin = 3 * time.Second
+	// minCongestedAnswer is more than a follower measures with the round trips of 300 ms that the
+	// default options support. Its measurement includes the Raft leader's quorum check.
+	minCongestedAnswer = 500 * time.Millisecond
 )
 
 // stallWatcher judges the node by the results of its requests, whatever the cause. It only reports.
@@ -24,7 +25,7 @@ const (
 type stallWatcher struct {
 	stalled atomic.Bool
 
-	leader        raft.ServerID // the last Raft leader that the node knew
+	term          uint64        // the last Raft term in which the node knew a leader
 	caughtUp      bool          // the node has been up to date since it last knew no Raft leader
 	reads, writes failureStreak // separate, so that many good reads do not hide failing writes
 }
@@ -36,15 +37,22 @@ func (m *Monitor) Stalled() bool { return m.stall.stalled.Load() }
 // checkRequests updates Stalled. late is the time by which this check is late.
 func (m *Monitor) checkRequests(late time.Duration) {
 	w := &m.stall
-	limit := requestLimit(m.config.HeartbeatTimeout, m.Slowness())
+	heartbeat, slow := m.config.HeartbeatTimeout, m.Slowness()
+	limit := requestLimit(heartbeat, slow)
 	reads, writes := m.ReadRequests.Check(limit), m.WriteRequests.Check(limit)
+	if slow.Cause == SlowRemote && slow.Answer > max(minCongestedAnswer, 2*heartbeat) {
+		// A link that fills up first fails the callers that make several requests within one deadline,
+		// such as Lock and Unlock. On a faster network, such a deadline is just too short.
+		reads.Failed += reads.Exhausted
+		writes.Failed += writes.Exhausted
+	}
 	leader, _ := m.node.Leader()
-	lags := m.node.Lags()
+	term, lags := m.node.Raft().CurrentTerm(), m.node.Lags()
 	switch {
 	case leader == "" || late > limit: // The node is cut off or was paused, and may have missed entries.
 		w.caughtUp = false
-	case leader != w.leader: // The new Raft leader is not to blame for earlier failures.
-		w.leader, w.reads, w.writes = leader, failureStreak{}, failureStreak{}
+	case term != w.term: // The election may explain the earlier failures.
+		w.term, w.reads, w.writes = term, failureStreak{}, failureStreak{}
 	case !lags && m.node.LeaderContact().InContact:
 		w.caughtUp = true
 	}

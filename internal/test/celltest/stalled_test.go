@@ -176,6 +176,33 @@ func TestVoterWithoutLogDegradesStatus(t *testing.T) {
 	})
 }
 
+// Calls that make two requests within one deadline are reported if a congested network fails them,
+// although each request alone is fast enough.
+func TestCongestionDegradesStatus(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	inStallCell(t, 0, func(c *stallCell) {
+		for delay := 20 * time.Millisecond; delay <= 260*time.Millisecond; delay += 20 * time.Millisecond {
+			c.Delay(delay, delay)
+			time.Sleep(time.Second)
+		}
+		follower := c.Node(others(3, c.Index(c.Leader()))[0])
+		for range 4 {
+			c.keepWriting(follower.Client, 0)
+		}
+		for range 3 {
+			time.Sleep(700 * time.Millisecond) // spreads the timeouts
+			c.keepCalling(2*time.Second, func(ctx context.Context) {
+				_, _ = follower.Set(ctx, "/key", nil)
+				_, _ = follower.Set(ctx, "/key", nil)
+			})
+		}
+		if r := c.awaitState(health.Degraded, 30*time.Second); r.Findings[0].Kind != health.Stalled {
+			c.t.Errorf("the status is:\n%s\nwant a stall", r.Text())
+		}
+	})
+}
+
 // No node reports a stall while calls wait or time out for an ordinary reason.
 func TestOrdinaryDelaysAreNoStall(t *testing.T) {
 	skipIfShort(t)
@@ -265,6 +292,11 @@ func TestOrdinaryDelaysAreNoStall(t *testing.T) {
 		{"dead caches on a follower", 0, func(c *stallCell) { killCaches(c, c.follower) }},
 		{"tiny deadlines", 0, func(c *stallCell) { c.keepAllBusy(time.Microsecond) }},
 		{"short deadlines in a distant cell", 0, far(250*time.Millisecond, 0)},
+		{"mixed deadlines in a distant cell", 0, func(c *stallCell) {
+			c.keepAllBusy(0)
+			c.keepAllBusy(2 * time.Second)
+			far(500*time.Millisecond, 0)(c)
+		}},
 		{"short deadlines with a long heartbeat", 2 * time.Second, far(500*time.Millisecond, 0)},
 		{"slow disks in a distant cell", 0, far(time.Second, 300*time.Millisecond)},
 	} {
