@@ -57,3 +57,19 @@ func TestRunLeaderKeepsErrorOfInterruptedShutdown(t *testing.T) {
 		}
 	})
 }
+
+// A function that returns only the error of its cancelled context adds nothing to a missed deadline.
+func TestRunLeaderLeavesBareCancellationOutOfDeadline(t *testing.T) {
+	run(t, "closed", 1, withDir, func(s *stage) {
+		job, cancel := context.WithTimeout(s.Context(), 5*time.Second)
+		defer cancel()
+		err := s.Cell.Node(0).RunLeader(job, path, nil, func(ctx context.Context, _ *chubby.Leadership) error {
+			s.Cell.Stop(0)
+			<-job.Done()
+			return ctx.Err()
+		})
+		if errors.Unwrap(err) != context.DeadlineExceeded {
+			s.Errorf("got %v, want only DeadlineExceeded", err)
+		}
+	})
+}
