@@ -53,7 +53,9 @@ func TestStatusPageMarksIncompleteCountOfWaiters(t *testing.T) {
 			s.wantText(fetch(pages, "/", ""), want)
 			s.wantText(fetch(pages, "/", "text/html"), want)
 			s.wantText(fetch(pages, "/?q=tenants/7", "text/html"), "held, at least")
-			s.wantText(fetch(chubbyhttp.Pages{HideNames: true}.Handler("", node), "/", "text/html"), "held, at least")
+			hidden := chubbyhttp.Pages{HideNames: true}.Handler("", node)
+			s.wantText(fetch(hidden, "/", ""), "locks, at least")
+			s.wantText(fetch(hidden, "/", "text/html"), "held, at least")
 		})
 	}
 }
