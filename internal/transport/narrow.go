@@ -27,6 +27,9 @@ import (
 //   - A slow or distant connection keeps delivering data, so neither side ends the stream.
 //   - A process that is paused for so long misses heartbeats too (recordContact).
 //
+// A reset at the same age looks like starvation. It counts against the leader only if the peer has
+// taken no entries during the stream's whole life.
+//
 // This node assumes that the peer waits as long as it would itself. If their HeartbeatTimeout or
 // SessionLease differ, a starved stream may count as working, and then the leader stays.
 
