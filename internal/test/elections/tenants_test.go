@@ -52,7 +52,7 @@ func TestStatusPageMarksIncompleteCountOfWaiters(t *testing.T) {
 			pages := chubbyhttp.Handler("", node)
 			s.wantText(fetch(pages, "/", ""), want)
 			s.wantText(fetch(pages, "/", "text/html"), want)
-			s.wantText(fetch(pages, "/?q=tenants/7", "text/html"), "held, at least")
+			s.wantText(fetch(pages, "/?q=tenants/7", "text/html"), want)
 			hidden := chubbyhttp.Pages{HideNames: true}.Handler("", node)
 			s.wantText(fetch(hidden, "/", ""), "locks, at least")
 			s.wantText(fetch(hidden, "/", "text/html"), "held, at least")
