@@ -72,6 +72,10 @@ func drawPlan(random *rand.Rand, d disturbance) loadPlan {
 	}
 	if p.MaxIdle == 1 || random.IntN(2) == 0 {
 		p.MaxOpen = p.MaxIdle
+	} else {
+		// A BEGIN can overtake the response to a COMMIT, and then needs a third connection. If the pool
+		// kept closing that connection, connecting could make calls fail without any disturbance.
+		p.MaxIdle = max(p.MaxIdle, 3)
 	}
 
 	roundTrips := 2 * p.RoundTrip // the other round trips overlap with the previous transaction
@@ -105,7 +109,7 @@ func (p loadPlan) keptConnections() int {
 
 // mustRecover reports whether none of the limits applies that the package documents.
 func (p loadPlan) mustRecover() bool {
-	if kept := p.keptConnections(); kept > 0 && (p.MaxOpen > 0 || kept > 3) {
+	if kept := p.keptConnections(); kept > 0 && (p.MaxOpen > 0 || kept > 4) {
 		return false // lib/pq needs room in the pool, and over a second for each dead connection
 	}
 	// Do protects only calls with deadlines from a backlog that slow connecting keeps up.
