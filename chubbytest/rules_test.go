@@ -19,6 +19,7 @@ import (
 
 func TestMain(m *testing.M) {
 	slow.LimitSeeds()
+	slow.CollectGarbageLessOften()
 	os.Exit(m.Run())
 }
 

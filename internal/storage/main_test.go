@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"strconv"
 	"testing"
+
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // TestMain allows at least six tests to run in parallel by default, even on a small machine,
@@ -15,5 +17,6 @@ func TestMain(m *testing.M) {
 	if err := flag.Set("test.parallel", strconv.Itoa(max(runtime.GOMAXPROCS(0), 6))); err != nil {
 		panic(err)
 	}
+	slow.CollectGarbageLessOften()
 	m.Run()
 }
