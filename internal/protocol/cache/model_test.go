@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby/internal/state/command"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // The whole protocol against the one thing that it promises: at no moment does a client whose lease stands hold anything
@@ -18,7 +19,7 @@ import (
 // lease and some patience.
 func TestModel(t *testing.T) {
 	seeds := uint64(60)
-	if testing.Short() {
+	if testing.Short() || !slow.Enabled() {
 		seeds = 10
 	}
 	var total tally

@@ -12,6 +12,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/internal/frontend/health"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // outcome is what an operator sees 90 s after a failure.
@@ -205,8 +206,10 @@ var failures = []failure{
 // The status report and the metrics of a three-replica service reveal failures that need an
 // operator, such as a dead replica, a lost quorum or a full disk.
 func TestFailuresShowInStatusMetricsAndAlerts(t *testing.T) {
+	// By default, each failure runs once: without disks, unless it needs them.
+	both := !testing.Short() && (slow.Enabled() || *promtool != "")
 	for _, f := range failures {
-		if f.onlyDisks || !testing.Short() {
+		if f.onlyDisks || both {
 			t.Run(f.name+"/disks", func(t *testing.T) { f.run(t, true, f.disks) })
 		}
 		if f.onlyDisks {

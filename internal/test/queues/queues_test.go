@@ -9,6 +9,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // queue is a row of the table.
@@ -87,9 +88,13 @@ func crashRaftLeader(_ *testing.T, cell *chubbytest.Cell, _ queue, _ *load) {
 // Calls with deadlines arrive at half the rate that a queue can sustain, and ten seconds after a
 // disturbance has ended, 99 % of them succeed again.
 func TestEveryQueueRecovers(t *testing.T) {
-	for _, q := range queues {
-		for _, side := range []string{"member", "remote client"} {
-			for _, disturbance := range disturbances {
+	for i, q := range queues {
+		for j, side := range []string{"member", "remote client"} {
+			for k, disturbance := range disturbances {
+				// By default, each queue meets one disturbance on each side.
+				if !slow.Enabled() && k != (i+j)%len(disturbances) {
+					continue
+				}
 				t.Run(q.name+"/"+side+"/"+disturbance.name, func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
 						cell, client := newCell(t, q, side == "member")

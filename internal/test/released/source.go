@@ -46,11 +46,13 @@ func parseSource(texts map[string][]byte, hidden []string) (*source, error) {
 	names := slices.Sorted(maps.Keys(texts))
 	var files []*ast.File
 	for _, name := range names {
-		f, err := parser.ParseFile(s.fset, name, texts[name], parser.SkipObjectResolution)
+		// The copies cannot import package slow, so they run all their seeds.
+		text := bytes.ReplaceAll(texts[name], []byte("slow.Enabled()"), []byte("true"))
+		f, err := parser.ParseFile(s.fset, name, text, parser.SkipObjectResolution)
 		if err != nil {
 			return nil, err
 		}
-		s.texts[name], s.files[name] = bytes.Clone(texts[name]), f
+		s.texts[name], s.files[name] = text, f
 		files = append(files, f)
 	}
 	// Without an importer the check fails, but it still tells local names from top-level ones.
