@@ -28,6 +28,19 @@ type raftFields struct {
 // linkedRaft describes the version of raft that is linked into this program.
 var linkedRaft = findRaftFields(reflect.TypeFor[raft.Raft]())
 
+// LinkRaft makes the package look for the private fields of raft.Raft in T, so that a test can simulate
+// another version of raft. It is not in a test file, because a test of this package that called
+// chubby.Open would make go test compile all packages in between a second time.
+func LinkRaft[T any]() (restore func()) {
+	linked := linkedRaft
+	linkedRaft = findRaftFields(reflect.TypeFor[T]())
+	// setLeaderLease writes to the real raft.Raft, so it needs the real field indexes.
+	if linkedRaft.canSetLeaderLease() {
+		linkedRaft.conf, linkedRaft.confMu = linked.conf, linked.confMu
+	}
+	return func() { linkedRaft = linked }
+}
+
 // findRaftFields looks for the private fields in t, which is the type raft.Raft except in tests.
 func findRaftFields(t reflect.Type) raftFields {
 	found := raftFields{conf: findField[atomic.Value](t, "conf"), confMu: findField[sync.Mutex](t, "confReloadMu")}

@@ -1,4 +1,4 @@
-package member_test
+package celltest
 
 import (
 	"log/slog"
@@ -19,10 +19,11 @@ import (
 // Open logs a warning if the linked version of hashicorp/raft lacks private fields that chubby
 // uses, and names each missing field.
 func TestOpenWarnsOfMissingRaftFields(t *testing.T) {
+	// The test is not parallel, because LinkRaft affects every node in the process.
 	warning := regexp.MustCompile(`level=WARN msg="unsupported version of hashicorp/raft" .*missing=(\S+)`)
 	for _, c := range []struct {
 		name string
-		link func(*testing.T)
+		link func() (restore func())
 		want string
 	}{
 		{"the version in go.mod", member.LinkRaft[raft.Raft], ""},
@@ -42,7 +43,7 @@ func TestOpenWarnsOfMissingRaftFields(t *testing.T) {
 		}], "ShutdownCh"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			c.link(t)
+			t.Cleanup(c.link())
 			var log strings.Builder
 			synctest.Test(t, func(t *testing.T) {
 				logger := slog.New(slog.NewTextHandler(&log, nil))
