@@ -74,7 +74,7 @@ func run(out io.Writer) error {
 		return err
 	}
 	for _, m := range all.ScopeMetrics[0].Metrics {
-		if h, ok := m.Data.(metricdata.Histogram[float64]); ok {
+		if h, ok := m.Data.(metricdata.Histogram[float64]); ok && m.Name == "chubby_disk_write_seconds" {
 			fmt.Fprintf(out, "OpenTelemetry has %d metrics; %s counted %d writes\n",
 				len(all.ScopeMetrics[0].Metrics), m.Name, h.DataPoints[0].Count)
 		}
