@@ -67,16 +67,22 @@ func (s *survey) describeFailingCalls(ids []string) Finding {
 		f.Text += " or of " + Escape(ids[0])
 		f.Cure = "check the network of " + leader + " and " + Escape(ids[0]) + networkFaults
 		if successor := s.otherFollowerID(ids); successor != "" {
-			f.Cure += ". To rule out " + leader + ", move the Raft leadership once:"
-			f.Type = []string{s.view.commandLine("transfer", successor)}
+			f.Cure = s.adviseLocalTransfer(successor) + ". If the calls work afterwards, check the network of " +
+				leader + networkFaults + ". Otherwise do not transfer again, and check that of " + Escape(ids[0])
 		}
 	case spare > 0 && len(ids) > 1:
-		// A transfer from another host would need the connections that fail. On a saturated link, the
-		// successor may not catch up in time either.
-		f.Cure = "on the host of " + leader + ", run chubby transfer --addrs " + Escape(Quote(s.memberAddr(s.leaderID))) +
-			"; if that fails, stop " + leader + ". Then " + f.Cure
+		// On a saturated link, the successor may not catch up in time.
+		f.Cure = s.adviseLocalTransfer() + "; if that fails, stop " + leader + ". Then " + f.Cure
 	}
 	return f
+}
+
+// adviseLocalTransfer says to run transfer with args on the Raft leader's host, because from another
+// host it would need the connections that fail. The command keeps the user's flags, such as the
+// cell's name and secret. If those include --addrs, the later one wins.
+func (s *survey) adviseLocalTransfer(args ...string) string {
+	command := s.view.commandLine("transfer --addrs "+Quote(s.memberAddr(s.leaderID)), args...)
+	return "on the host of " + Escape(s.leaderID) + ", run " + Escape(command)
 }
 
 // otherFollowerID returns a voting follower that gets the log and is not in except, or "".

@@ -18,7 +18,7 @@ func TestStalledMembersAndLikelyHostAreNamed(t *testing.T) {
 		spare, why, next string
 	}{
 		{"one follower", func(f *fixture) { f.status(1).Stalled = true },
-			"one may fail", "on web-1; the fault is probably on the host of the Raft leader web-0 or of web-1", "chubby transfer web-2"},
+			"one may fail", "on web-1; the fault is probably on the host of the Raft leader web-0 or of web-1", "transfer --addrs web-0:8900 web-2"},
 		{"both followers of a Raft leader that gives no status", func(f *fixture) {
 			f.status(1).Stalled, f.status(2).Stalled = true, true
 			f.lose(context.DeadlineExceeded, 0, 0)
@@ -39,6 +39,19 @@ func TestStalledMembersAndLikelyHostAreNamed(t *testing.T) {
 		if r.State != Degraded || !strings.HasSuffix(r.Summary, ", "+test.spare) ||
 			!strings.HasSuffix(r.Findings[0].Text, test.why) || !strings.Contains(r.Next, test.next) {
 			t.Errorf("%s: got\n%s\nwant DEGRADED with %q, %q and %q", test.name, r.Text(), test.spare, test.why, test.next)
+		}
+	}
+}
+
+// The next step says where to run the transfer, and keeps the flags without which it would fail.
+func TestTransferAdviceNamesHostAndKeepsFlags(t *testing.T) {
+	f := healthy(3)
+	f.view.Command = "orders chubby --cell orders --secret-file secret"
+	want := "on the host of web-0, run " + f.view.Command + " transfer --addrs web-0:8900"
+	for stalled := 1; stalled <= 2; stalled++ {
+		f.status(stalled).Stalled = true
+		if r := Evaluate(f.answers, f.view); !strings.HasPrefix(r.Next, want) {
+			t.Errorf("with %d stalled followers, the next step is %q, want %q", stalled, r.Next, want)
 		}
 	}
 }
