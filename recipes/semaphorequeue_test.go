@@ -12,17 +12,12 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
-	"github.com/chubbygo/chubby/internal/test/slow"
 	"github.com/chubbygo/chubby/recipes"
 )
 
 // A semaphore with more workers than permits keeps most permits in use, and starves no worker.
 func TestSemaphoreQueueKeepsPermitsInUse(t *testing.T) {
-	counts := []int{24, 80}
-	if !slow.Enabled() {
-		counts = []int{80}
-	}
-	for _, workers := range counts {
+	for _, workers := range []int{24, 80} {
 		t.Run(strconv.Itoa(workers)+" workers", func(t *testing.T) {
 			inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 				const permits, work, measured = 20, 100 * time.Millisecond, 1500 * time.Millisecond
