@@ -55,6 +55,9 @@ var edits = []edit{
 	{"sync/pool.go", matchFuncHead(`\(p \*Pool\) Put`), `$0 if p.replayPut(x) { return };`},
 	{"sync/pool.go", matchFuncHead(`\(p \*Pool\) Get`), `$0 if x, ok := p.replayGet(); ok { return x };`},
 
+	// Values that only the first bubble of a process computes.
+	{"sync/oncefunc.go", matchFuncHead(`OnceValue\[T any\]`), `$0 f = replayOnceValue(f);`},
+
 	// Values that differ between processes and machines.
 	{"os/exec.go", `func Getpid\(\) int \{`, `$0 if replayInBubble() { return replayPid };`},
 	{"os/sys.go", matchFuncHead(`Hostname`), `$0 if replayInBubble() { return replayHostname, nil };`},

@@ -62,6 +62,21 @@ func TestFailingSeedReproducesFailure(t *testing.T) {
 	}
 }
 
+// A test draws the same random numbers alone as after another test that has computed a shared value.
+func TestRunAloneRepeatsRunInSeries(t *testing.T) {
+	drawn := func(tests string) string {
+		out, err := runChecks(t, nil, "-v", "-run", tests)
+		line := regexp.MustCompile(`second has drawn .*`).FindString(out)
+		if err != nil || line == "" {
+			t.Fatalf("%v\n%s", err, out)
+		}
+		return line
+	}
+	if alone, inSeries := drawn("TestSharedValue/second"), drawn("TestSharedValue"); alone != inSeries {
+		t.Errorf("alone: %s\nin a series: %s", alone, inSeries)
+	}
+}
+
 // The project's tool for reproducing flaky tests says why it cannot work with an unsupported Go
 // installation.
 func TestReplayExplainsWhyGoRuntimeIsUnsupported(t *testing.T) {

@@ -140,6 +140,19 @@ func TestCases(t *testing.T) {
 	}
 }
 
+var sharedValue = sync.OnceValue(crand.Text)
+
+// Each bubble uses a random value that only the first bubble of the process computes.
+func TestSharedValue(t *testing.T) {
+	for _, name := range []string{"first", "second"} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				t.Logf("%s has drawn %s and %d", name, sharedValue(), rand.Uint64())
+			})
+		})
+	}
+}
+
 // This test is flaky on purpose: it serves as sample input for the project's tool that reproduces
 // flaky failures.
 func TestLostUpdate(t *testing.T) {
