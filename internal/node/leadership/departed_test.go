@@ -21,7 +21,7 @@ func TestRemovedMemberLeavesNoRecords(t *testing.T) {
 		if err := term.confirmer.confirmLeadership(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		number := term.caches.memberNumber(gone)
+		number, _ := term.caches.memberNumber(gone)
 		term.changer.requests.requestReplacement(gone)
 
 		if _, err := term.Serve(t.Context(), &wire.MemberCall{Op: wire.MemberRemove, Server: string(gone)}); err != nil {
@@ -41,7 +41,7 @@ func TestRemovedMemberLeavesNoRecords(t *testing.T) {
 			t.Errorf("%d cache numbers, want none", got)
 		}
 		// The number that identified the removed voter's read cache must not be reused.
-		if term.caches.memberNumber(stays) == number {
+		if other, _ := term.caches.memberNumber(stays); other == number {
 			t.Error("another member got the cache number of the removed member")
 		}
 	})
