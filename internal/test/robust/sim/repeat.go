@@ -10,10 +10,11 @@ import (
 )
 
 // describeRepeat returns the command that reruns one seed of a test, with each given flag that
-// affects the run. The rerun is identical only if this run was made by replay.
+// affects the run. The rerun is identical only if this run was made by replay. Call it after the
+// run's bubble has begun, because replay gives each run of -count another seed.
 func describeRepeat(test, countFlag string, seed uint64) string {
 	command := "go -C internal/test/robust test ./sim"
-	if order := os.Getenv("REPLAY_SEED"); order != "" {
+	if order := os.Getenv("REPLAY_LAST_SEED"); order != "" {
 		command = "go run ./internal/test/replay -seed " + order + " -C internal/test/robust ./sim"
 	}
 	command += fmt.Sprintf(" -run '%s$' -%s 1 -seed %d", test, countFlag, seed)
