@@ -14,7 +14,8 @@ import (
 const (
 	// dnsCacheTime is how long DNS may repeat an empty response, as in a cluster that kubeadm sets up.
 	// The probe adds this time only after it has seen a ready pod, so that a correction rolls out
-	// quickly if no pod works.
+	// quickly if no pod works. So a pod that has seen a ready old pod passes after 40 s in which DNS
+	// lists none, and any other pod after noCellTime.
 	dnsCacheTime = 30 * time.Second
 	// maxServices bounds readyPods.clearSince, because anybody can name a Service. At the bound, all
 	// waits restart.
