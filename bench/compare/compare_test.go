@@ -228,9 +228,9 @@ func TestMarkdown(t *testing.T) {
 		{at("a", put, 10_000, 0), at("b", put, 5000, 0), failed, at("a-too", put, 90_000, 0)},
 	}
 	var got strings.Builder
-	markdown(&got, rounds, []workload{put, seen}, []string{"a", "a-too", "b", "c"}, 100*time.Microsecond)
+	markdown(&got, nil, rounds, []workload{put, seen}, []string{"a", "a-too", "b", "c"}, 100*time.Microsecond)
 	want := `
-| | a | a-too | b | c | to the best other |
+| Workload | a | a-too | b | c | a's advantage |
 |---|---|---|---|---|---|
 | put | 20,000 | 90,000 | **7,500** | – | 2.5 |
 | seen | 1.0 ms | – | 4.0 ms | **0.50 ms** | 0.50 |
@@ -253,8 +253,9 @@ func TestWriteBench(t *testing.T) {
 }
 
 func TestParseRefuses(t *testing.T) {
-	for _, args := range []string{"-systems=nosuch", "-systems=etcd,etcd", "-workloads=nosuch", "-workloads=(", "-rounds=0", "-d=-1s", "stray"} {
-		if _, err := parse([]string{args}); err == nil {
+	for _, args := range []string{"-systems=nosuch", "-systems=etcd,etcd", "-workloads=nosuch", "-workloads=(", "-rounds=0", "-d=-1s", "stray",
+		"-rtt=-1ms", "-rtt=2ms -table", "-rtt=2ms -systems=raft"} {
+		if _, err := parse(strings.Fields(args)); err == nil {
 			t.Errorf("%s was accepted", args)
 		}
 	}

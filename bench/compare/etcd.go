@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
@@ -26,24 +28,27 @@ const etcdQuotaBytes = 8 << 30
 // v3client's, which call into the server of their own node directly.
 type etcdSystem struct {
 	name    string
+	net     *network
+	connect func(*embed.Etcd) (*clientv3.Client, error)
 	members []*embed.Etcd
+	closers []func() // close each member at most once, because a second Close panics
 	clients []*clientv3.Client
 }
 
 func openEtcd(ctx context.Context, dir string) (system, error) {
-	return openEtcdWith(ctx, dir, "etcd", func(m *embed.Etcd) (*clientv3.Client, error) {
+	return openEtcdWith(ctx, dir, "etcd", 0, func(m *embed.Etcd) (*clientv3.Client, error) {
 		return clientv3.New(clientv3.Config{Endpoints: []string{m.Config().ListenClientUrls[0].Host}, Logger: zap.NewNop()})
 	})
 }
 
 func openEtcdInProcess(ctx context.Context, dir string) (system, error) {
-	return openEtcdWith(ctx, dir, "etcd-inprocess", func(m *embed.Etcd) (*clientv3.Client, error) {
-		return v3client.New(m.Server), nil
-	})
+	return openEtcdWith(ctx, dir, "etcd-inprocess", 0, connectInProcess)
 }
 
-func openEtcdWith(ctx context.Context, dir, name string, connect func(*embed.Etcd) (*clientv3.Client, error)) (_ system, err error) {
-	s := &etcdSystem{name: name}
+func connectInProcess(m *embed.Etcd) (*clientv3.Client, error) { return v3client.New(m.Server), nil }
+
+func openEtcdWith(ctx context.Context, dir, name string, roundTrip time.Duration, connect func(*embed.Etcd) (*clientv3.Client, error)) (_ system, err error) {
+	s := &etcdSystem{name: name, net: newNetwork(roundTrip), connect: connect}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, s.Close())
@@ -54,9 +59,13 @@ func openEtcdWith(ctx context.Context, dir, name string, connect func(*embed.Etc
 	if err != nil {
 		return nil, err
 	}
+	exposed, err := s.net.expose(addrs[:nodes])
+	if err != nil {
+		return nil, err
+	}
 	var cell []string
 	for i := range nodes {
-		cell = append(cell, fmt.Sprintf("n%d=http://%s", i, addrs[i]))
+		cell = append(cell, fmt.Sprintf("n%d=http://%s", i, exposed[i]))
 	}
 	for i := range nodes {
 		cfg := embed.NewConfig()
@@ -64,7 +73,7 @@ func openEtcdWith(ctx context.Context, dir, name string, connect func(*embed.Etc
 		cfg.Dir = filepath.Join(dir, cfg.Name)
 		cfg.InitialCluster = strings.Join(cell, ",")
 		cfg.ListenPeerUrls = []url.URL{{Scheme: "http", Host: addrs[i]}}
-		cfg.AdvertisePeerUrls = cfg.ListenPeerUrls
+		cfg.AdvertisePeerUrls = []url.URL{{Scheme: "http", Host: exposed[i]}}
 		cfg.ListenClientUrls = []url.URL{{Scheme: "http", Host: addrs[nodes+i]}}
 		cfg.AdvertiseClientUrls = cfg.ListenClientUrls
 		cfg.QuotaBackendBytes = etcdQuotaBytes
@@ -73,7 +82,7 @@ func openEtcdWith(ctx context.Context, dir, name string, connect func(*embed.Etc
 		if err != nil {
 			return nil, fmt.Errorf("start %s: %w", cfg.Name, err)
 		}
-		s.members = append(s.members, member)
+		s.members, s.closers = append(s.members, member), append(s.closers, sync.OnceFunc(member.Close))
 	}
 	for _, member := range s.members {
 		select {
@@ -162,7 +171,30 @@ func (s *etcdSystem) NewLocker(ctx context.Context, node int) (locker, error) {
 // etcdSessionSeconds is concurrency.NewSession's default.
 const etcdSessionSeconds = 60
 
+func (s *etcdSystem) network() *network { return s.net }
+
+func (s *etcdSystem) stop(node int) error {
+	_ = s.clients[node].Close() // see Close for its error
+	s.closers[node]()
+	return nil
+}
+
+func (s *etcdSystem) start(node int) error {
+	cfg := s.members[node].Config()
+	member, err := embed.StartEtcd(&cfg)
+	if err != nil {
+		return err
+	}
+	s.members[node], s.closers[node] = member, sync.OnceFunc(member.Close)
+	client, err := s.connect(member)
+	if err == nil {
+		s.clients[node] = client
+	}
+	return err
+}
+
 func (s *etcdSystem) Close() error {
+	defer s.net.Close()
 	var errs []error
 	for _, c := range s.clients {
 		// A client without connection of its own has nothing to close but its context, and says so by an error.
@@ -170,8 +202,8 @@ func (s *etcdSystem) Close() error {
 			errs = append(errs, err)
 		}
 	}
-	for _, m := range s.members {
-		m.Close()
+	for _, closeMember := range s.closers {
+		closeMember()
 	}
 	return errors.Join(errs...)
 }

@@ -4,10 +4,11 @@
 // Usage, from the root of the repository:
 //
 //	go -C bench/compare run . -table [-sets 100000] [-dir path]
-//	go -C bench/compare run . [-rounds 5] [-d 2s] [-systems a,b] [-workloads regexp] [-dir path] [-out file]
+//	go -C bench/compare run . [-rounds 5] [-d 2s] [-rtt 40ms] [-systems a,b] [-workloads regexp] [-dir path] [-out file]
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -35,6 +36,7 @@ func main() {
 type options struct {
 	rounds    int
 	d         time.Duration
+	roundTrip time.Duration
 	openers   []opener
 	workloads []workload
 	dir       string
@@ -45,14 +47,11 @@ type options struct {
 
 func parse(args []string) (options, error) {
 	var o options
-	var names []string
-	for _, op := range openers() {
-		names = append(names, op.name)
-	}
 	flags := flag.NewFlagSet("compare", flag.ExitOnError)
 	flags.IntVar(&o.rounds, "rounds", 5, "how often every workload runs on every system")
 	flags.DurationVar(&o.d, "d", 2*time.Second, "measured time of one workload on one system")
-	systems := flags.String("systems", strings.Join(names, ","), "systems to measure; the others are compared with the first")
+	flags.DurationVar(&o.roundTrip, "rtt", 0, "round trip between the members, through delaying proxies; it has its own workloads, for chubby and etcd-inprocess")
+	systems := flags.String("systems", "", "systems to measure, such as chubby,etcd; the others are compared with the first (default: all)")
 	pattern := flags.String("workloads", "", "regular expression that chooses workloads by name, such as put/callers=64")
 	flags.StringVar(&o.dir, "dir", "", "directory for the data, removed again; it decides what fsync costs (default: the system's temporary directory)")
 	flags.StringVar(&o.out, "out", "", "file for the figures of each round, readable by benchstat")
@@ -60,16 +59,24 @@ func parse(args []string) (options, error) {
 	flags.IntVar(&o.sets, "sets", 100_000, "with -table: Sets in each row of the longer run")
 	flags.Parse(args) // ExitOnError: it does not return an error.
 
+	allOpeners, allWorkloads := openers(), workloads()
+	if o.roundTrip > 0 {
+		allOpeners, allWorkloads = distantOpeners(o.roundTrip), distantWorkloads()
+	}
+	var names []string
+	for _, op := range allOpeners {
+		names = append(names, op.name)
+	}
 	chosen, err := regexp.Compile(*pattern)
 	if err != nil {
 		return o, err
 	}
-	for _, w := range workloads() {
+	for _, w := range allWorkloads {
 		if chosen.MatchString(w.name()) {
 			o.workloads = append(o.workloads, w)
 		}
 	}
-	for name := range strings.SplitSeq(*systems, ",") {
+	for name := range strings.SplitSeq(cmp.Or(*systems, strings.Join(names, ",")), ",") {
 		i := slices.Index(names, name)
 		if i < 0 {
 			return o, fmt.Errorf("-systems: no system %q, there are %s", name, strings.Join(names, ", "))
@@ -77,7 +84,7 @@ func parse(args []string) (options, error) {
 		if slices.ContainsFunc(o.openers, func(op opener) bool { return op.name == name }) {
 			return o, fmt.Errorf("-systems: %s twice", name)
 		}
-		o.openers = append(o.openers, openers()[i])
+		o.openers = append(o.openers, allOpeners[i])
 	}
 	switch {
 	case len(o.workloads) == 0:
@@ -86,6 +93,10 @@ func parse(args []string) (options, error) {
 		return o, fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	case o.rounds < 1 || o.d <= 0 || o.sets < 1:
 		return o, errors.New("-rounds, -d and -sets must be positive")
+	case o.roundTrip < 0:
+		return o, errors.New("-rtt must not be negative")
+	case o.roundTrip > 0 && o.table:
+		return o, errors.New("-table has no round trip, so leave out -rtt")
 	}
 	return o, nil
 }
@@ -142,7 +153,7 @@ func compare(ctx context.Context, args []string) (err error) {
 	if err := report(os.Stdout, rounds, o.workloads, names); err != nil {
 		return err
 	}
-	markdown(os.Stdout, rounds, o.workloads, names, fsync)
+	markdown(os.Stdout, args, rounds, o.workloads, names, fsync)
 	return failures(rounds)
 }
 
@@ -170,6 +181,9 @@ func play(ctx context.Context, o options, systems []system, bench io.Writer) ([]
 	rounds := make([][]sample, o.rounds)
 	for r := range rounds {
 		for _, w := range o.workloads {
+			if w.once != nil && r > 0 {
+				continue
+			}
 			for i := range systems {
 				s := measure(ctx, systems[(r+i)%len(systems)], w, o.d)
 				if ctx.Err() != nil {

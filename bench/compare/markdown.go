@@ -12,15 +12,16 @@ import (
 // rounds. The first system is the reference. The best of the other systems is bold; variants of the
 // reference do not count as others. The last column is the reference's advantage over that best
 // system. In every row, even in a row of times, more than 1 means that the reference is better.
-func markdown(out io.Writer, rounds [][]sample, workloads []workload, systems []string, fsync time.Duration) {
-	fmt.Fprintf(out, "\n`go -C bench/compare run . -rounds %d`, %s; "+
-		"medians of the rounds, operations per second or p50; a flush took %d µs.\n\n",
-		len(rounds), time.Now().Format("2 January 2006"), fsync.Microseconds())
-	fmt.Fprint(out, "| |")
+// With only one other system, nothing is bold, because bold would look like a win.
+func markdown(out io.Writer, args []string, rounds [][]sample, workloads []workload, systems []string, fsync time.Duration) {
+	fmt.Fprintf(out, "\n`go -C bench/compare run %s`, %s; "+
+		"medians of %d rounds, operations per second or p50; a flush took %d µs.\n\n",
+		strings.Join(append([]string{"."}, args...), " "), time.Now().Format("2 January 2006"), len(rounds), fsync.Microseconds())
+	fmt.Fprint(out, "| Workload |")
 	for _, name := range systems {
 		fmt.Fprintf(out, " %s |", columnTitle(name))
 	}
-	fmt.Fprintln(out, " to the best other |")
+	fmt.Fprintf(out, " %s's advantage |\n", systems[0])
 	fmt.Fprintln(out, "|"+strings.Repeat("---|", len(systems)+2))
 	for _, w := range workloads {
 		fmt.Fprintf(out, "| %s |", w.title)
@@ -36,7 +37,7 @@ func markdown(out io.Writer, rounds [][]sample, workloads []workload, systems []
 		}
 		for i, f := range figures {
 			text := w.formatFigure(f)
-			if i == best && i > 0 {
+			if i == best && i > 0 && len(systems) > 2 {
 				text = "**" + text + "**"
 			}
 			fmt.Fprintf(out, " %s |", text)

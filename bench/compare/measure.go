@@ -29,6 +29,12 @@ const patience = 30 * time.Second
 // does behind its acknowledgements, and each measurement starts with the heap collected, so that no system pays for
 // another's garbage.
 func measure(ctx context.Context, s system, w workload, d time.Duration) sample {
+	if w.once != nil {
+		return measureOnce(ctx, s, w)
+	}
+	if w.long {
+		d *= 2
+	}
 	result := sample{system: s.Name(), workload: w.name(), elapsed: d}
 	ctx, cancel := context.WithTimeoutCause(ctx, d+d/8+patience, fmt.Errorf("no answer within %v", patience))
 	defer cancel()
@@ -55,6 +61,18 @@ func measure(ctx context.Context, s system, w workload, d time.Duration) sample 
 	result.p50 = latencies[(len(latencies)-1)*50/100]
 	result.p99 = latencies[(len(latencies)-1)*99/100]
 	return result
+}
+
+// measureOnce gives a sample of the one event of w.
+func measureOnce(ctx context.Context, s system, w workload) sample {
+	const limit = 5 * time.Minute
+	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("no answer within %v", limit))
+	defer cancel()
+	took, err := time.Duration(0), errors.New("no leader")
+	if leader := s.Leader(); leader >= 0 {
+		took, err = w.once(ctx, s, leader)
+	}
+	return sample{system: s.Name(), workload: w.name(), ops: 1, elapsed: took, p50: took, p99: took, err: err}
 }
 
 // run repeats the steps side by side until warm and d are over, and gives the latencies of those that ended within d.

@@ -24,6 +24,9 @@ type workload struct {
 	at      string // where the callers are, see place
 	title   string // of its row in the README
 	latency bool   // the row has the median latency, and not operations per second
+	long    bool   // measured for twice the time, because each call takes many round trips
+	// once, if set, replaces prepare. It times one event, in the first round only, because it is slow.
+	once func(ctx context.Context, s system, leader int) (time.Duration, error)
 	// prepare makes one step per caller, and what undoes the preparation. No time is taken of either.
 	prepare func(ctx context.Context, s system, callers []caller) (steps []step, cleanup func() error, err error)
 }
