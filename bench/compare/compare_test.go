@@ -253,7 +253,7 @@ func TestWriteBench(t *testing.T) {
 }
 
 func TestParseRefuses(t *testing.T) {
-	for _, args := range []string{"-systems=nosuch", "-systems=etcd,etcd", "-workloads=nosuch", "-workloads=(", "-rounds=0", "-d=-1s", "stray",
+	for _, args := range []string{"-systems=nosuch", "-systems=", "-systems=etcd,etcd", "-workloads=nosuch", "-workloads=(", "-rounds=0", "-d=-1s", "stray",
 		"-rtt=-1ms", "-rtt=2ms -table", "-rtt=2ms -systems=raft"} {
 		if _, err := parse(strings.Fields(args)); err == nil {
 			t.Errorf("%s was accepted", args)

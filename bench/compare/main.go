@@ -8,7 +8,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -51,7 +50,7 @@ func parse(args []string) (options, error) {
 	flags.IntVar(&o.rounds, "rounds", 5, "how often every workload runs on every system")
 	flags.DurationVar(&o.d, "d", 2*time.Second, "measured time of one workload on one system")
 	flags.DurationVar(&o.roundTrip, "rtt", 0, "round trip between the members, through delaying proxies; it has its own workloads, for chubby and etcd-inprocess")
-	systems := flags.String("systems", "", "systems to measure, such as chubby,etcd; the others are compared with the first (default: all)")
+	systems := flags.String("systems", "all", "systems to measure, such as chubby,etcd; the others are compared with the first")
 	pattern := flags.String("workloads", "", "regular expression that chooses workloads by name, such as put/callers=64")
 	flags.StringVar(&o.dir, "dir", "", "directory for the data, removed again; it decides what fsync costs (default: the system's temporary directory)")
 	flags.StringVar(&o.out, "out", "", "file for the figures of each round, readable by benchstat")
@@ -76,7 +75,10 @@ func parse(args []string) (options, error) {
 			o.workloads = append(o.workloads, w)
 		}
 	}
-	for name := range strings.SplitSeq(cmp.Or(*systems, strings.Join(names, ",")), ",") {
+	if *systems == "all" {
+		*systems = strings.Join(names, ",")
+	}
+	for name := range strings.SplitSeq(*systems, ",") {
 		i := slices.Index(names, name)
 		if i < 0 {
 			return o, fmt.Errorf("-systems: no system %q, there are %s", name, strings.Join(names, ", "))
