@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
 // A request that times out has failed only if the server is too slow, responds to nothing, or loses
@@ -63,6 +65,37 @@ func TestRequestsFindOneHangingRequest(t *testing.T) {
 		r.End(ctx, hanging, ctx.Err())
 		if got := serve(); got != (Outcomes{Answered: 1}) || r.TimedOut.Load() != 0 {
 			t.Errorf("got %+v and %d timeouts, want only one answered request", got, r.TimedOut.Load())
+		}
+	})
+}
+
+// A refusal by a full queue is neither a response nor a failure, so it cannot hide a stall.
+func TestRequestsDoNotJudgeOverload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := NewRequests()
+		r.End(t.Context(), r.Begin(), fault.ErrOverloaded)
+		_, ended, _ := r.Took.Read()
+		if got := r.Check(time.Second); got != (Outcomes{}) || ended != 1 || r.TimedOut.Load() != 0 {
+			t.Errorf("got %+v of %d requests, and %d timeouts; want one request without an outcome", got, ended, r.TimedOut.Load())
+		}
+	})
+}
+
+// A call that times out before its request counts as a timeout, but says nothing about the server.
+func TestRequestsCountButDoNotJudgeUnsentCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := NewRequests()
+		r.Check(time.Second)
+		began := time.Now()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		r.EndUnsent(ctx, began) // failed for another reason
+		<-ctx.Done()
+		r.EndUnsent(ctx, began)
+		r.EndUnsent(ctx, time.Now()) // was late from the start
+		_, ended, _ := r.Took.Read()
+		if got := r.Check(time.Second); got != (Outcomes{}) || ended != 1 || r.TimedOut.Load() != 1 {
+			t.Errorf("got %+v of %d requests, and %d timeouts; want one timeout without an outcome", got, ended, r.TimedOut.Load())
 		}
 	})
 }
