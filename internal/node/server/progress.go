@@ -13,6 +13,11 @@ import (
 // that resumes before it. A quiet watch reports its revision only once in wire.WatchTime, so it could
 // be refused although it has missed nothing. It therefore also reports when its member closes, and
 // after a snapshot, in case the member crashes.
+//
+// The report after a snapshot comes within about 5 s. A restarted member still ends a watch with
+// ErrLagged if its snapshot is newer than the last report. That can happen after a crash or a broken
+// connection, if the member took a snapshot during Close, or if the client was not waiting for an
+// event when Close began.
 
 const (
 	// closeReportTimeout limits how long a client that does not respond delays its member's Close.
