@@ -7,15 +7,18 @@ import (
 )
 
 // After a timeout, late calls skip their work only for as long as some calls have too little time.
+// An old measurement of the work does not prove that.
 func TestBacklogSkipsWorkOnlyWhileTimeIsShort(t *testing.T) {
 	const work, enough = 100 * time.Millisecond, 500 * time.Millisecond
 	for name, c := range map[string]struct {
 		gap, left time.Duration // of the calls after the timeout
+		calls     int
 		want      bool
 	}{
-		"healthy load":    {gap: time.Second, left: enough, want: true},
-		"overload":        {gap: time.Second, left: work / 2},
-		"slow connecting": {gap: 2 * skipTime, left: -time.Second},
+		"healthy load":    {gap: time.Second, left: enough, calls: 4, want: true},
+		"overload":        {gap: time.Second, left: work / 2, calls: 4},
+		"old measurement": {gap: time.Second, left: work / 2, calls: 6, want: true},
+		"slow connecting": {gap: 2 * skipTime, left: -time.Second, calls: 4},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -24,7 +27,7 @@ func TestBacklogSkipsWorkOnlyWhileTimeIsShort(t *testing.T) {
 					b.recordWork(work)
 				}
 				b.recordTimeout(enough)
-				for range 5 {
+				for range c.calls {
 					time.Sleep(c.gap)
 					b.admit(c.left)
 				}

@@ -22,9 +22,10 @@ const (
 	stall         disturbance = "the server stalls"
 	failover      disturbance = "all connections die"
 	failoverWork  disturbance = "all connections die in work that fails"
+	longJobs      disturbance = "long jobs come before the short calls"
 )
 
-var disturbances = []disturbance{noDisturbance, slowWork, slowHolder, burst, stall, failover, failoverWork}
+var disturbances = []disturbance{noDisturbance, slowWork, slowHolder, burst, stall, failover, failoverWork, longJobs}
 
 // loadPlan is what one seed of TestDoKeepsRulesUnderRandomLoads draws. The fields are exported so
 // that fmt prints the durations with their units.

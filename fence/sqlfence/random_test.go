@@ -22,7 +22,7 @@ import (
 
 var (
 	firstSeed = flag.Int("seed", 0, "the first seed of TestDoKeepsRulesUnderRandomLoads")
-	seeds     = flag.Int("seeds", 140, "how many seeds TestDoKeepsRulesUnderRandomLoads runs")
+	seeds     = flag.Int("seeds", 160, "how many seeds TestDoKeepsRulesUnderRandomLoads runs")
 )
 
 // Guard.Do keeps these rules under a random load with one disturbance. If a change cannot keep all
@@ -52,6 +52,7 @@ type randomLoad struct {
 	server  *fakesql.Server
 	guard   *sqlfence.Guard
 	callers sync.WaitGroup
+	jobs    sync.WaitGroup // the long jobs
 
 	reported sync.Map // the formats of the errors that the test has reported
 
@@ -92,6 +93,9 @@ func fillPool(t *testing.T, db *sql.DB, n int) {
 
 func (l *randomLoad) run(random *rand.Rand) {
 	l.mustSucceed.Store(l.Disturbance == noDisturbance)
+	if l.Disturbance == longJobs {
+		l.startLongJobs(3 + random.IntN(2))
+	}
 	l.startCallers(random)
 	l.watchFor(drawBetween(random, l.Timeout, l.Timeout+time.Second))
 	l.disturb(random)
@@ -139,10 +143,31 @@ func (l *randomLoad) startCallers(random *rand.Rand) {
 
 func (l *randomLoad) startCall(random *rand.Rand) { l.callers.Go(func() { l.call(random) }) }
 
+// startLongJobs starts n calls that together work for l.Length. The last ones wait for more than half
+// of their time, so their work is the first that the Guard measures.
+func (l *randomLoad) startLongJobs(n int) {
+	work := l.Length / time.Duration(n)
+	for range n {
+		l.jobs.Go(func() {
+			ctx, cancel := context.WithTimeout(l.t.Context(), l.Length+work/2+l.ConnectTime+20*l.RoundTrip)
+			defer cancel()
+			// A job may time out, like any call during a disturbance.
+			_ = l.guard.Do(ctx, l.server.DB, payerToken, func(*sql.Tx) error {
+				time.Sleep(work)
+				return nil
+			})
+		})
+	}
+	synctest.Wait() // the jobs are first in the queue
+}
+
 // disturb returns when the disturbance has ended.
 func (l *randomLoad) disturb(random *rand.Rand) {
-	if l.Disturbance == slowHolder {
-		l.holdRow(random.IntN(2) == 0) // before the database has seen the second holder
+	switch l.Disturbance { // before the database has seen the second holder
+	case slowHolder:
+		l.holdRow(random.IntN(2) == 0)
+	case longJobs:
+		l.jobs.Wait()
 	}
 	l.replaced.Store(true)
 	switch l.Disturbance {
