@@ -39,14 +39,9 @@ func (s *survey) findSlowAnswers() []Finding {
 	if nearLimit {
 		f.Advice, f.Text = false, f.Text+", which is close to the most that the cell tolerates"
 	}
-	switch {
-	case len(starved) > 0:
-		f.Text += ": " + joinNames(starved) + singularOrPlural(starved, " is", " are") + " short of CPU"
-		f.Cure = "run fewer workers in " + joinNames(starved) + ", or raise the CPU limit. " +
-			"Alternatively, run the cell on separate machines and connect to it with Dial"
-	case len(slowDisks) > 0:
-		f.Text += ": " + joinNames(slowDisks) + singularOrPlural(slowDisks, " has a slow disk", " have slow disks")
-		f.Cure = "give " + joinNames(slowDisks) + singularOrPlural(slowDisks, " a faster disk", " faster disks")
+	switch cause, cure := describeSlowMembers(starved, slowDisks); {
+	case cause != "":
+		f.Text, f.Cure = f.Text+": "+cause, cure
 	case len(s.nodes) < len(s.members):
 		f.Cure = "check whether a member that did not report its status is overloaded or has a slow disk. " +
 			"If network latency is high, raise HeartbeatTimeout and SessionLease on all nodes"
@@ -56,4 +51,19 @@ func (s *survey) findSlowAnswers() []Finding {
 			"raise HeartbeatTimeout and SessionLease on all nodes"
 	}
 	return []Finding{f}
+}
+
+// describeSlowMembers returns the cause and the fix for members that are short of CPU, or else for
+// members with slow disks. Both are "" if there are no such members.
+func describeSlowMembers(starved, slowDisks []string) (cause, cure string) {
+	switch {
+	case len(starved) > 0:
+		cause = joinNames(starved) + singularOrPlural(starved, " is", " are") + " short of CPU"
+		cure = "run fewer workers in " + joinNames(starved) + ", or raise the CPU limit. " +
+			"Alternatively, run the cell on separate machines and connect to it with Dial"
+	case len(slowDisks) > 0:
+		cause = joinNames(slowDisks) + singularOrPlural(slowDisks, " has a slow disk", " have slow disks")
+		cure = "give " + joinNames(slowDisks) + singularOrPlural(slowDisks, " a faster disk", " faster disks")
+	}
+	return cause, cure
 }
