@@ -107,3 +107,27 @@ func TestShortElectionsReportOnlyRepeatedFailures(t *testing.T) {
 		t.Errorf("elections that are over still report %v", failures)
 	}
 }
+
+// The main election's failures are counted after 120 later elections have each failed once, even if
+// short elections came before the main one.
+func TestTenantsDoNotHideFailuresOfMainElection(t *testing.T) {
+	for _, earlierJobs := range []int{0, 100} {
+		var c Campaigns
+		for i := range earlierJobs {
+			c.Begin(fmt.Sprint("/jobs/", i), 0)()
+		}
+		c.Begin("/main", 0)
+		beginTenants(&c, 120, 0)
+		for i := range 120 {
+			c.Failed(tenantPath(i), time.Second)
+		}
+		for range 3 {
+			c.Failed("/main", 10*time.Minute)
+			c.Failed(tenantPath(119), 10*time.Minute)
+		}
+		_, _, failures := c.Read(10*time.Minute, nil)
+		if len(c.failed) != 100 || !slices.Contains(failures, PathValue{"/main", 3}) {
+			t.Errorf("after %d jobs: got %v, want 100 counters with 3 failures of /main", earlierJobs, failures)
+		}
+	}
+}
