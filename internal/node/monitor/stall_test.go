@@ -9,7 +9,7 @@ import (
 
 // A node is stalled only if its requests keep failing, and recovers even if no more requests come.
 func TestFailureStreakNeedsLastingFailures(t *testing.T) {
-	outcomes := map[rune]meter.Outcomes{ // one for each check; a dot means no requests
+	outcomes := map[rune]meter.Outcomes{ // one for each check; a dot means no requests, and E an election
 		'o': {Answered: 10},
 		'r': {Answered: 99, Failed: 1},
 		'X': {Answered: 5, Failed: 5},
@@ -29,9 +29,16 @@ func TestFailureStreakNeedsLastingFailures(t *testing.T) {
 		{"one call hangs among many", "HHHHHHHHHHH", true},
 		{"recovery", "XXXXXXXXXXXXXXXXXXXXoooooooo", false},
 		{"no more calls", "XXXXXXXXXXX.............", false},
+		{"an election excuses failures", "XXXXXXXXXEXXXXXXXXX", false},
+		{"a second election does not", "XXXXXEXXXXXEXXXXX", true},
+		{"an election without failures uses up no excuse", "EXXXXXXXXXEXXXXX", false},
+		{"recovery between elections", "XXXEXXoooooXXXXXXXXXEXXXXX", false},
 	} {
 		var s failureStreak
 		for _, c := range test.checks {
+			if c == 'E' {
+				s.excuseOnce()
+			}
 			s.addCheck(outcomes[c], minRequestLimit)
 		}
 		if s.stalled != test.want {

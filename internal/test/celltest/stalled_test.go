@@ -176,6 +176,51 @@ func TestVoterWithoutLogDegradesStatus(t *testing.T) {
 	})
 }
 
+// With a wrong MTU on all hosts, one Raft leader after the other steps down, and the members still
+// report that their writes fail.
+func TestRepeatedElectionsDoNotHideStall(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	inStallCell(t, 0, func(c *stallCell) {
+		term := c.leader.Status().Term
+		for i, n := range c.Nodes() {
+			id := n.Status().ID
+			c.holes[i].Store(&id)
+			c.keepWriting(n.Client, 2*time.Second)
+		}
+		time.Sleep(40 * time.Second)
+		for range 20 {
+			// The limit allows for the moments without a Raft leader.
+			c.awaitState(health.Degraded, 5*time.Second)
+			time.Sleep(2 * time.Second)
+		}
+		if now := c.leader.Status().Term; now < term+2 {
+			c.t.Errorf("the term went from %d to %d, want several elections", term, now)
+		}
+	})
+}
+
+// If both followers have slow disks, the status names the disks, and not the Raft leader's host.
+func TestSlowDisksOfFollowersExplainStall(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	inStallCell(t, 0, func(c *stallCell) {
+		for _, i := range others(3, c.Index(c.leader)) {
+			c.SlowDisk(i, 1500*time.Millisecond)
+			defer c.SlowDisk(i, 0)
+		}
+		for range 5 {
+			c.keepWriting(c.leader.Client, 2*time.Second)
+			time.Sleep(400 * time.Millisecond)
+		}
+		time.Sleep(40 * time.Second)
+		r := c.awaitState(health.Degraded, 0)
+		if !strings.HasSuffix(r.Next, "faster disks") || strings.Contains(r.Text(), "probably") {
+			c.t.Errorf("the status is:\n%s\nwant faster disks as the next step", r.Text())
+		}
+	})
+}
+
 // Calls that make two requests within one deadline are reported if a congested network fails them,
 // although each request alone is fast enough.
 func TestCongestionDegradesStatus(t *testing.T) {
@@ -274,6 +319,21 @@ func TestOrdinaryDelaysAreNoStall(t *testing.T) {
 				c.wantNoStallFor(2 * time.Second)
 				c.Restart(i)
 				c.keepWriting(c.Node(i).Client, time.Second)
+				c.wantNoStallFor(3 * time.Second)
+			}
+		}},
+		{"restarts of each Raft leader in a distant cell with slow disks", 0, func(c *stallCell) {
+			c.Delay(35*time.Millisecond, 35*time.Millisecond)
+			for i := range 3 {
+				c.SlowDisk(i, 30*time.Millisecond)
+			}
+			c.keepAllBusy(2 * time.Second)
+			for range 5 {
+				i := c.Index(c.Leader())
+				c.Stop(i)
+				c.wantNoStallFor(time.Second)
+				c.Restart(i)
+				c.keepWriting(c.Node(i).Client, 2*time.Second)
 				c.wantNoStallFor(3 * time.Second)
 			}
 		}},
