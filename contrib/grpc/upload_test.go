@@ -163,3 +163,29 @@ func TestServerStreamIsRetriedBeforeFirstMessage(t *testing.T) {
 		}
 	})
 }
+
+// A server stream whose leader is replaced just before its request ends with Unavailable, and not
+// with io.EOF, which callers take for a normal end.
+func TestServerStreamWithoutRequestIsUnavailable(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		s.feed = receiveAll(0)
+		former := s.start(0)
+		former.leader.Needs = func(string) bool { return false }
+		stream, err := s.dialLeader().NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true}, "/shop/Feed")
+		if err != nil {
+			t.Fatal(err)
+		}
+		former.resign()
+		time.Sleep(time.Second) // the client learns of it
+		// Generated code makes these calls, and returns the first error.
+		if err = stream.SendMsg(new(message)); err == nil {
+			err = stream.CloseSend()
+		}
+		if err == nil {
+			err = stream.RecvMsg(new(message))
+		}
+		if status.Code(err) != codes.Unavailable {
+			t.Errorf("the stream ends with %v, want Unavailable", err)
+		}
+	})
+}
