@@ -32,6 +32,7 @@ func TestFailureStreakNeedsLastingFailures(t *testing.T) {
 		{"an election excuses failures", "XXXXXXXXXEXXXXXXXXX", false},
 		{"a second election does not", "XXXXXEXXXXXEXXXXX", true},
 		{"an election without failures uses up no excuse", "EXXXXXXXXXEXXXXX", false},
+		{"a second election cures the fault", "XXXXXEXXXXXXXXXXXXEo", false},
 		{"recovery between elections", "XXXEXXoooooXXXXXXXXXEXXXXX", false},
 	} {
 		var s failureStreak

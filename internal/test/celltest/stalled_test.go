@@ -215,7 +215,7 @@ func TestSlowDisksOfFollowersExplainStall(t *testing.T) {
 		}
 		time.Sleep(40 * time.Second)
 		r := c.awaitState(health.Degraded, 0)
-		if !strings.HasSuffix(r.Next, "faster disks") || strings.Contains(r.Text(), "probably") {
+		if !strings.Contains(r.Next, "faster disks; if") || strings.Contains(r.Text(), "probably") {
 			c.t.Errorf("the status is:\n%s\nwant faster disks as the next step", r.Text())
 		}
 	})
