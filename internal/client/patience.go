@@ -36,6 +36,46 @@ func (c *memberConn) lastWaiting() time.Time {
 	return time.Time{}
 }
 
+// isProlonging reports whether the member still prolongs writes, and hears this client.
+func (c *memberConn) isProlonging() bool {
+	return !c.checkUnanswered.Load() && time.Since(c.lastWaiting()) < wire.CallTime
+}
+
+// followWaiting returns the function that tells one write from when its timeout counts. That is the
+// member's last push, except in two cases:
+//
+//   - The member has not responded to a contact check. Its pushes may arrive although it no longer
+//     hears the client, and so they say nothing about this write.
+//   - The write's session is lost, which a member whose disk hangs does not learn. The write still
+//     waits for the member's next response, which can be a certain refusal.
+func (c *memberConn) followWaiting(lost <-chan struct{}) func() time.Time {
+	var at time.Time
+	sessionLost := false
+	return func() time.Time {
+		if !sessionLost && !c.checkUnanswered.Load() {
+			at = c.lastWaiting()
+		}
+		select {
+		case <-lost:
+			sessionLost = true
+		default:
+		}
+		return at
+	}
+}
+
+// renewOpened renews a session whose opening was prolonged, because its lease may have run out
+// meanwhile. It returns the time from which the new lease counts.
+func (r *Backend) renewOpened(ctx context.Context, c *memberConn, session uint64) (time.Duration, error) {
+	sent := r.clock.Boot()
+	payload := wire.AppendKeepAlive(nil, &wire.KeepAlive{Sessions: []uint64{session}})
+	answer, err := c.call(ctx, wire.KindRenew, payload, wire.CallTime)
+	if err == nil && (len(answer) != 1 || answer[0] != wire.RenewAlive) {
+		err = errNoAnswerYet
+	}
+	return sent, err
+}
+
 // retryWrite is retry for a request that the member prolongs after each period. Each prolongation
 // replaces an attempt, so it counts against retries.
 func (r *Backend) retryWrite(

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -51,9 +53,8 @@ func (q *longQueue) dialOnly(i, maxRetries int) *chubby.Client {
 	return q.openSession(q.DialWith(func(o *chubby.DialOptions) { o.Addrs, o.MaxRetries = []string{addr}, maxRetries }))
 }
 
-// dialHome returns a remote client that knows all nodes, and sends its calls to node i.
-func (q *longQueue) dialHome(i int) *chubby.Client {
-	client := q.Dial()
+// moveHome has a remote client that knows all nodes send its calls to node i.
+func (q *longQueue) moveHome(client *chubby.Client, i int) *chubby.Client {
 	q.CutClients((i + 1) % 3)
 	q.CutClients((i + 2) % 3)
 	q.openSession(client)
@@ -224,7 +225,7 @@ func TestLongQueueDoesNotExtendLease(t *testing.T) {
 	withLongQueue(t, func(t *testing.T, q *longQueue) {
 		const lease = 30 * time.Second // the first renewal is due after the opening has returned
 		client := q.dialOnly(q.follower, 0)
-		q.fill(7 * time.Second)
+		q.fill(3 * time.Second) // A longer opening would end with a renewal.
 		began := time.Now()
 		session, err := client.NewSession(t.Context(), chubby.SessionOptions{Lease: lease})
 		must(t, err)
@@ -256,6 +257,91 @@ func TestLongQueueReleasesCallerOfClosedSession(t *testing.T) {
 	})
 }
 
+// A remote write returns soon after its session was closed, although hanging disks hide that from the member.
+func TestProlongedWriteEndsWithItsSession(t *testing.T) {
+	withLongQueue(t, func(t *testing.T, q *longQueue) {
+		session, err := q.dialOnly(q.follower, 0).NewSession(t.Context(), chubby.SessionOptions{})
+		must(t, err)
+		for i := range 3 {
+			q.StallDisk(i)
+			defer q.Resume(i)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		q.writers.Go(func() {
+			time.Sleep(time.Second)
+			brief, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			_ = session.Close(brief)
+		})
+		began := time.Now()
+		_, err = session.Lock(ctx, "/lock")
+		if took := time.Since(began); err == nil || took > 2*time.Second+2*wire.CallTime {
+			t.Errorf("got %v after %v, want an error within %v", err, took, 2*time.Second+2*wire.CallTime)
+		}
+	})
+}
+
+// A remote session works although its opening has waited for longer than its lease and grace period.
+func TestProlongedOpeningReturnsLiveSession(t *testing.T) {
+	withLongQueue(t, func(t *testing.T, q *longQueue) {
+		client := q.dialOnly(q.follower, 0)
+		q.fill(10 * time.Second)
+		session, err := client.NewSession(t.Context(), chubby.SessionOptions{Lease: 6 * time.Second, Grace: time.Second})
+		must(t, err)
+		q.drain()
+		_, err = session.Lock(t.Context(), "/lock")
+		must(t, err)
+	})
+}
+
+// deafNetwork loses what a client sends to one address, while that address is set.
+type deafNetwork struct {
+	chubby.Network
+	deaf *atomic.Value
+}
+
+type deafConn struct {
+	net.Conn
+	addr string
+	deaf *atomic.Value
+}
+
+func (n deafNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	c, err := n.Network.Dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	return deafConn{c, addr, n.deaf}, nil
+}
+
+func (c deafConn) Write(b []byte) (int, error) {
+	if c.deaf.Load() == c.addr {
+		return len(b), nil
+	}
+	return c.Conn.Write(b)
+}
+
+// A client leaves a member that no longer hears it, although that member still prolongs an earlier write.
+func TestProlongedWriteDoesNotKeepClientAtDeafMember(t *testing.T) {
+	withLongQueue(t, func(t *testing.T, q *longQueue) {
+		deaf := new(atomic.Value)
+		client := q.moveHome(q.DialWith(func(o *chubby.DialOptions) { o.Network = deafNetwork{o.Network, deaf} }), q.leader)
+		lock, err := client.Lock(t.Context(), "/lock")
+		must(t, err)
+		q.fill(25 * time.Second)
+		q.writers.Go(func() { _, _ = client.Set(t.Context(), "/value", nil) }) // It only causes the pushes.
+		time.Sleep(time.Second / 2)
+		deaf.Store(q.Leader().Status().Members[q.leader].Addr)
+		defer deaf.Store("")
+		began := time.Now()
+		must(t, lock.Unlock(t.Context()))
+		if took, want := time.Since(began), wire.CallTime+wire.AnswerTime+4*flushTime; took > want {
+			t.Errorf("Unlock took %v, want at most %v", took, want)
+		}
+	})
+}
+
 // A client leaves a member that fails while it prolongs the client's additions, and each addition is
 // executed once.
 func TestLongQueueDoesNotKeepClientAtFailedMember(t *testing.T) {
@@ -270,7 +356,7 @@ func TestLongQueueDoesNotKeepClientAtFailedMember(t *testing.T) {
 				withLongQueue(t, func(t *testing.T, q *longQueue) {
 					const additions = 10
 					member := (q.leader + distance) % 3
-					client := q.dialHome(member)
+					client := q.moveHome(q.Dial(), member)
 					ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 					defer cancel()
 					_, err := client.Set(ctx, "/sum", []byte("0"))
