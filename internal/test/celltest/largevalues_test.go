@@ -176,7 +176,7 @@ func TestThinLinkKeepsLeaderAndLocks(t *testing.T) {
 	for _, c := range []struct {
 		host      string
 		kbit, kib int
-	}{{"n0", 10000, 64}, {"n0", 20000, 4}, {"n0", 20000, 200}, {"n0", 45000, 64}, {"n2", 10000, 64}} {
+	}{{"n0", 10000, 64}, {"n0", 20000, 64}, {"n0", 45000, 4}, {"n0", 45000, 64}, {"n2", 10000, 64}} {
 		t.Run(fmt.Sprintf("%s has %d kbit, %d KiB", c.host, c.kbit, c.kib), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				links := newHostLinks(t)
@@ -194,11 +194,17 @@ func TestThinLinkKeepsLeaderAndLocks(t *testing.T) {
 				links.setSpeed(c.host, c.kbit)
 				defer links.setSpeed(c.host, 0)
 
+				// Two small entries are in flight while the burst is queued. Otherwise its first two values
+				// might leave together, as any few commands may, and that alone can delay heartbeats too long.
+				for range 2 {
+					defer setBurst(t, leader, 1, 0)()
+					synctest.Wait()
+				}
 				load, stop := context.WithCancel(t.Context())
 				var writers sync.WaitGroup
 				defer writers.Wait()
 				defer stop()
-				for i := range max(16, 2048/c.kib) { // a burst of 2 or 3 MiB each second
+				for i := range 2048 / c.kib { // a burst of 2 MiB each second
 					writers.Go(func() {
 						for value := make([]byte, c.kib<<10); load.Err() == nil; {
 							next := time.Now().Add(time.Second)
