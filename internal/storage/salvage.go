@@ -122,7 +122,7 @@ func copyReadable(dir, temp string) error {
 	)
 }
 
-// copyEntries stores the entries that were found in log.db or its journal, about a megabyte per
+// copyEntries stores the entries that were found in log.db or its journal, about 2 MiB per
 // transaction.
 func copyEntries(from io.ReaderAt, run []*foundEntry, to raft.LogStore) error {
 	var batch []*raft.Log
