@@ -1,3 +1,5 @@
+//lint:file-ignore SA1019 The dashboard has the classic format, which every release of Grafana imports.
+
 package dashboard
 
 import (
