@@ -295,6 +295,26 @@ func TestProlongedOpeningReturnsLiveSession(t *testing.T) {
 	})
 }
 
+// The renewal that ends a long opening counts from its sending, as the cell's lease began before the response.
+func TestProlongedOpeningDoesNotExtendLease(t *testing.T) {
+	withLongQueue(t, func(t *testing.T, q *longQueue) {
+		const lease, oneWay = 30 * time.Second, 35 * time.Millisecond
+		client := q.dialOnly(q.follower, 0)
+		q.Delay(oneWay, oneWay)
+		q.fill(10 * time.Second)
+		session, err := client.NewSession(t.Context(), chubby.SessionOptions{Lease: lease})
+		must(t, err)
+		returned := time.Now()
+		q.CutClients(q.follower)
+		defer q.Heal()
+		q.drain()
+		<-session.Context().Done()
+		if took, want := time.Since(returned), lease-2*oneWay; took > want {
+			t.Errorf("the session was active for %v after the call had returned, want at most %v", took, want)
+		}
+	})
+}
+
 // deafNetwork loses what a client sends to one address, while that address is set.
 type deafNetwork struct {
 	chubby.Network
