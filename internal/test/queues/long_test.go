@@ -315,38 +315,91 @@ func TestProlongedOpeningDoesNotExtendLease(t *testing.T) {
 	})
 }
 
-// deafNetwork loses what a client sends to one address, while that address is set.
-type deafNetwork struct {
+// Many openings that end together all keep their sessions, although a member takes only a few renewals at once.
+func TestProlongedOpeningsKeepTheirSessions(t *testing.T) {
+	for _, oneWay := range []time.Duration{time.Millisecond / 2, 35 * time.Millisecond} {
+		t.Run(fmt.Sprint("round trip ", 2*oneWay), func(t *testing.T) {
+			withLongQueue(t, func(t *testing.T, q *longQueue) {
+				client := q.dialOnly(q.follower, 1) // The prolongation uses up the only retry.
+				q.Delay(oneWay, oneWay)
+				for i := range 3 {
+					q.StallDisk(i)
+				}
+				var calls sync.WaitGroup
+				for range 30 {
+					calls.Go(func() {
+						if _, err := client.NewSession(t.Context(), chubby.SessionOptions{}); err != nil {
+							t.Error(err)
+						}
+					})
+				}
+				time.Sleep(wire.EstablishTime + time.Second)
+				for i := range 3 {
+					q.Resume(i)
+				}
+				calls.Wait()
+			})
+		})
+	}
+}
+
+// faultyUplink calls loses before a client sends anything. That function may wait, or have the bytes dropped.
+type faultyUplink struct {
 	chubby.Network
-	deaf *atomic.Value
+	loses func(addr string) bool
 }
 
-type deafConn struct {
+type faultyConn struct {
 	net.Conn
-	addr string
-	deaf *atomic.Value
+	addr  string
+	loses func(addr string) bool
 }
 
-func (n deafNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
+func (n faultyUplink) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	c, err := n.Network.Dial(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
-	return deafConn{c, addr, n.deaf}, nil
+	return &faultyConn{c, addr, n.loses}, nil
 }
 
-func (c deafConn) Write(b []byte) (int, error) {
-	if c.deaf.Load() == c.addr {
+func (c *faultyConn) Write(b []byte) (int, error) {
+	if c.loses(c.addr) {
 		return len(b), nil
 	}
 	return c.Conn.Write(b)
+}
+
+// A write keeps its place in the queue if its member responds late to one contact check.
+func TestProlongedWriteSurvivesLateContactCheck(t *testing.T) {
+	withLongQueue(t, func(t *testing.T, q *longQueue) {
+		home := q.Leader().Status().Members[q.leader].Addr
+		var pausedUntil atomic.Int64
+		pause := func(addr string) bool {
+			if addr == home {
+				time.Sleep(time.Until(time.Unix(0, pausedUntil.Load())))
+			}
+			return false
+		}
+		client := q.moveHome(q.DialWith(func(o *chubby.DialOptions) { o.Network = faultyUplink{o.Network, pause} }), q.leader)
+		const wait = 12 * time.Second
+		q.fill(wait)
+		// The pause begins just before the member's second push, which causes a check.
+		time.AfterFunc(2*wire.AnswerTime-100*time.Millisecond, func() { pausedUntil.Store(time.Now().Add(1500 * time.Millisecond).UnixNano()) })
+		began := time.Now()
+		must(t, writeCalls["Set"](t.Context(), client, "value"))
+		if took, want := time.Since(began), wait+4*flushTime; took > want {
+			t.Errorf("Set took %v, want at most %v", took, want)
+		}
+	})
 }
 
 // A client leaves a member that no longer hears it, although that member still prolongs an earlier write.
 func TestProlongedWriteDoesNotKeepClientAtDeafMember(t *testing.T) {
 	withLongQueue(t, func(t *testing.T, q *longQueue) {
 		deaf := new(atomic.Value)
-		client := q.moveHome(q.DialWith(func(o *chubby.DialOptions) { o.Network = deafNetwork{o.Network, deaf} }), q.leader)
+		isDeaf := func(addr string) bool { return deaf.Load() == addr }
+		client := q.moveHome(q.DialWith(func(o *chubby.DialOptions) { o.Network = faultyUplink{o.Network, isDeaf} }), q.leader)
 		lock, err := client.Lock(t.Context(), "/lock")
 		must(t, err)
 		q.fill(25 * time.Second)
