@@ -64,30 +64,6 @@ func (c *memberConn) followWaiting(lost <-chan struct{}) func() time.Time {
 	}
 }
 
-// maxOpenedRenewals limits the calls of renewOpened on one stream. A member refuses more than eight
-// KeepAlives of one client at a time, and the regular KeepAlive must not be the one that it refuses.
-const maxOpenedRenewals = 4
-
-// renewOpened renews a session whose opening was prolonged, because its lease may have run out
-// meanwhile. It returns the time from which the new lease counts.
-func (r *Backend) renewOpened(ctx context.Context, c *memberConn, session uint64) (time.Duration, error) {
-	select {
-	case c.openedSlots <- struct{}{}:
-		defer func() { <-c.openedSlots }()
-	case <-ctx.Done():
-		return 0, ctx.Err()
-	case <-c.stream.Life().Done():
-		return 0, c.stream.Reason()
-	}
-	sent := r.clock.Boot()
-	payload := wire.AppendKeepAlive(nil, &wire.KeepAlive{Sessions: []uint64{session}})
-	answer, err := c.call(ctx, wire.KindRenew, payload, wire.CallTime)
-	if err == nil && (len(answer) != 1 || answer[0] != wire.RenewAlive) {
-		err = errNoAnswerYet
-	}
-	return sent, err
-}
-
 // retryWrite is retry for a request that the member prolongs after each period. Each prolongation
 // replaces an attempt, so it counts against retries.
 func (r *Backend) retryWrite(

@@ -315,7 +315,7 @@ func TestProlongedOpeningDoesNotExtendLease(t *testing.T) {
 	})
 }
 
-// Many openings that end together all keep their sessions, although a member takes only a few renewals at once.
+// Many openings that end together return their sessions quickly, although a member takes only a few renewals at once.
 func TestProlongedOpeningsKeepTheirSessions(t *testing.T) {
 	for _, oneWay := range []time.Duration{time.Millisecond / 2, 35 * time.Millisecond} {
 		t.Run(fmt.Sprint("round trip ", 2*oneWay), func(t *testing.T) {
@@ -325,15 +325,18 @@ func TestProlongedOpeningsKeepTheirSessions(t *testing.T) {
 				for i := range 3 {
 					q.StallDisk(i)
 				}
+				const hang = wire.EstablishTime + time.Second
+				ctx, cancel := context.WithTimeout(t.Context(), hang+2*time.Second)
+				defer cancel()
 				var calls sync.WaitGroup
-				for range 30 {
+				for range 200 {
 					calls.Go(func() {
-						if _, err := client.NewSession(t.Context(), chubby.SessionOptions{}); err != nil {
+						if _, err := client.NewSession(ctx, chubby.SessionOptions{}); err != nil {
 							t.Error(err)
 						}
 					})
 				}
-				time.Sleep(wire.EstablishTime + time.Second)
+				time.Sleep(hang)
 				for i := range 3 {
 					q.Resume(i)
 				}
@@ -343,7 +346,7 @@ func TestProlongedOpeningsKeepTheirSessions(t *testing.T) {
 	}
 }
 
-// faultyUplink calls loses before a client sends anything. That function may wait, or have the bytes dropped.
+// faultyUplink calls the function loses before each write, and drops the bytes if it returns true.
 type faultyUplink struct {
 	chubby.Network
 	loses func(addr string) bool
