@@ -87,7 +87,7 @@ func (n *Node) needsFreshAge() bool {
 	if n.opts.UsesFastGet.Load() || !n.mayIdle() || n.idleInterval() < 2*heartbeat {
 		return true
 	}
-	return n.Calls().InFlight() > 0 || n.indexReader.asking.Load() || n.freshness.lags() ||
+	return n.Calls().InFlight() > 0 || len(n.indexReader.asking) > 0 || n.freshness.lags() ||
 		!n.Leads() && time.Since(n.transport.LeaderHeard()) > heartbeat/2
 }
 
