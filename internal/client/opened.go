@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -85,6 +86,13 @@ func (r *Backend) sendOpened(c *memberConn, k *openedRenewal) {
 	defer func() { <-c.opened.slot }()
 	c.opened.seal(k)
 	k.sent = r.clock.Boot()
-	payload := wire.AppendKeepAlive(nil, &wire.KeepAlive{Sessions: k.sessions})
-	k.answer, k.err = c.call(r.ctx, wire.KindRenew, payload, wire.CallTime)
+	keepAlive := &wire.KeepAlive{Sessions: k.sessions}
+	if !c.stream.IsBusy() || !r.isInOwnCell(c) {
+		k.answer, k.err = c.call(r.ctx, wire.KindRenew, wire.AppendKeepAlive(nil, keepAlive), wire.CallTime)
+		return
+	}
+	// The sessions could expire while the renewal waits behind large frames. Renew finds another stream.
+	if k.answer, k.err = r.Renew(c.stream.Life(), keepAlive); errors.Is(k.err, context.Canceled) {
+		k.err = errNoAnswerYet // The callers have cancelled nothing.
+	}
 }
