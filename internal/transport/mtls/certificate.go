@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -17,8 +18,12 @@ const certificateRefreshInterval = time.Minute
 // knows no certificate.
 type ownCertificate struct {
 	staticValidity validity // of the certificate in tls.Config.Certificates that expires first
-	staticNames    []string // the names in all of tls.Config.Certificates
+	staticNames    []string // the names in all of tls.Config.Certificates, unless both callbacks are set
 	hasCallbacks   bool     // the configuration has GetCertificate or GetClientCertificate
+
+	// presentsStatic says that some peer gets a certificate from tls.Config.Certificates. Even with both
+	// callbacks, crypto/tls serves one if the peer sends no server name, or if GetCertificate returns nil.
+	presentsStatic atomic.Bool
 
 	mu           sync.Mutex
 	lastRequests [2]certificateRequest // index 0 is for this node as server, 1 as client
@@ -41,20 +46,34 @@ func (o *ownCertificate) observe(conf *tls.Config) {
 	o.hasCallbacks = conf.GetCertificate != nil || conf.GetClientCertificate != nil
 	if serve := conf.GetCertificate; serve != nil {
 		conf.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-			return o.fetchAndRecord(0, func() (*tls.Certificate, error) { return serve(hello) })
+			c, err := o.fetchAndRecord(0, func() (*tls.Certificate, error) { return serve(hello) })
+			if c == nil && err == nil {
+				o.presentsStatic.Store(true)
+			}
+			return c, err
 		}
 	}
 	if present := conf.GetClientCertificate; present != nil {
 		conf.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return o.fetchAndRecord(1, func() (*tls.Certificate, error) { return present(request) })
 		}
-		if conf.GetCertificate != nil {
-			return // with both callbacks set, TLS never presents conf.Certificates
-		}
 	}
+	hasBothCallbacks := conf.GetCertificate != nil && conf.GetClientCertificate != nil
+	// If this node sends no server name, expect the same of its peers. Waiting for their handshakes
+	// would be too late, because the first may come with the next Raft election.
+	o.presentsStatic.Store(!hasBothCallbacks || conf.ServerName == "")
 	for i := range conf.Certificates {
 		o.staticValidity = earlierExpiry(o.staticValidity, validityOf(&conf.Certificates[i]))
-		o.staticNames = append(o.staticNames, CertificateNames(leafOf(&conf.Certificates[i]))...)
+		if !hasBothCallbacks { // Otherwise the callbacks alone decide which wildcard the node accepts.
+			o.staticNames = append(o.staticNames, CertificateNames(leafOf(&conf.Certificates[i]))...)
+		}
+	}
+}
+
+// recordServerName takes the server name that an authenticated peer has sent to this node.
+func (o *ownCertificate) recordServerName(name string) {
+	if name == "" {
+		o.presentsStatic.Store(true)
 	}
 }
 
@@ -83,12 +102,16 @@ func (o *ownCertificate) refresh() {
 	}
 }
 
-// firstToExpire returns the validity of the own certificate that expires first, or zero if none is
-// known.
+// firstToExpire returns the validity of the presented certificate that expires first, or zero if none
+// is known.
 func (o *ownCertificate) firstToExpire() validity {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return earlierExpiry(o.staticValidity, earlierExpiry(o.lastRequests[0].validity, o.lastRequests[1].validity))
+	first := earlierExpiry(o.lastRequests[0].validity, o.lastRequests[1].validity)
+	if o.presentsStatic.Load() {
+		return earlierExpiry(o.staticValidity, first)
+	}
+	return first
 }
 
 // earlierExpiry returns the validity that ends first. A zero end means never.

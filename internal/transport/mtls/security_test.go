@@ -190,7 +190,7 @@ func TestGiantHandshake(t *testing.T) {
 	defer here.Close()
 	wg.Go(func() { _ = tls.Client(here, big).Handshake() })
 	_, _, err := mustSecurity(t, ca.Issue(t, "n2"), nil, "n2").Handshake(there, false)
-	if !errors.Is(err, fault.ErrTooLarge) || !strings.Contains(err.Error(), "shorter certificates") {
+	if !errors.Is(err, fault.ErrTooLarge) || !strings.Contains(err.Error(), "shorter certificates or fewer CAs") {
 		t.Errorf("got %v, want ErrTooLarge", err)
 	}
 }
