@@ -111,7 +111,7 @@ func TestServeExitCodeTellsIfRestartHelps(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, line := range []string{"StartLimitIntervalSec=0\n", fmt.Sprintf("RestartPreventExitStatus=%d\n", exitNo)} {
+	for _, line := range []string{"StartLimitIntervalSec=0\n", "Restart=always\n", fmt.Sprintf("RestartPreventExitStatus=%d\n", exitNo)} {
 		if !strings.Contains(string(unit), "\n"+line) {
 			t.Errorf("the unit lacks %s", line)
 		}
