@@ -1,7 +1,6 @@
 package supervisor
 
 import (
-	"bytes"
 	"os"
 	"os/exec"
 	"slices"
@@ -97,13 +96,18 @@ func (o sessionTracker) classifyOrphanSession(e procEntry, now time.Duration, p 
 // children.
 func (g *guard) listDescendants() (list []process) {
 	own, _ := unix.Getsid(0)
-	list, g.otherSessions = g.otherSessions.findDescendants(readProcessTable(), os.Getpid(), own, bootTime(), g.phase)
+	list, g.otherSessions = g.otherSessions.findDescendants(readOwnDescendants(), os.Getpid(), own, bootTime(), g.phase)
 	return list
 }
 
 // findDescendants picks the program and its living descendants, except daemons, from the process
 // table children. It also returns the tracker for the next scan. me is the guard's process ID, and
 // own is the session of the guard and the program.
+//
+// A child of the guard counts as living until the guard has reaped it, because it may have started a
+// process that the table lacks. So an empty list proves that only daemons are left: when the scan
+// began, every descendant was a child of the guard or had one as its ancestor, and that child stays
+// in /proc during the scan, even if it exits.
 func (o sessionTracker) findDescendants(
 	children map[int][]procEntry, me, own int, now time.Duration, p programPhase,
 ) (list []process, next sessionTracker) {
@@ -124,7 +128,7 @@ func (o sessionTracker) findDescendants(
 				}
 				next.sessions[e.session] = of
 			}
-			if !e.dead && !of.isDaemon {
+			if (!e.dead || e.parent == me) && !of.isDaemon {
 				list = append(list, e.process)
 			}
 		}
@@ -142,45 +146,6 @@ func (o sessionTracker) findDescendants(
 		take(e, s)
 	}
 	return list, next
-}
-
-// procEntry is a process as /proc shows it.
-type procEntry struct {
-	process
-	parent, session int
-	dead            bool
-}
-
-// readProcessTable returns all processes of the machine, grouped by the ID of their parent.
-func readProcessTable() map[int][]procEntry {
-	dir, err := os.Open("/proc")
-	if err != nil {
-		return nil
-	}
-	defer dir.Close()
-	names, _ := dir.Readdirnames(-1)
-	children := make(map[int][]procEntry)
-	for _, name := range names {
-		pid, err := strconv.Atoi(name)
-		if err != nil {
-			continue
-		}
-		b, err := os.ReadFile("/proc/" + name + "/stat") // pid (name) state parent group session ...
-		open, shut := bytes.IndexByte(b, '('), bytes.LastIndexByte(b, ')')
-		if err != nil || open < 0 || shut < open {
-			continue // the process has exited meanwhile
-		}
-		f := strings.Fields(string(b[shut+1:]))
-		if len(f) < 4 {
-			continue
-		}
-		e := procEntry{process: process{pid: pid, name: string(b[open+1 : shut])}, dead: f[0] == "Z" || f[0] == "X"}
-		e.parent, _ = strconv.Atoi(f[1])
-		e.group, _ = strconv.Atoi(f[2])
-		e.session, _ = strconv.Atoi(f[3])
-		children[e.parent] = append(children[e.parent], e)
-	}
-	return children
 }
 
 // killMarked kills every process in this session whose environment contains variable.

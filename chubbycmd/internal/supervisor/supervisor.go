@@ -17,7 +17,7 @@
 //
 //	killed or stopped              the program is ended by
 //	holder                         the guard
-//	guard                          the kernel (Linux), and the holder
+//	guard                          the kernel (Linux), and the holder; other sessions keep running
 //	holder and guard, at once      the kernel (Linux); children of the program may keep running
 //	program                        SIGKILL, which also ends a stopped process
 //	all: a frozen machine          nothing, until the machine resumes

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 	"unsafe"
@@ -21,7 +22,10 @@ type Program struct {
 	timer *time.Timer
 	done  chan struct{}
 	wg    sync.WaitGroup
-	err   error // the result of waiting for the program; set before done is closed
+
+	// These fields are set before done is closed.
+	err     error // the result of waiting for the program
+	expired bool  // the timer fired before the program exited
 }
 
 // Start runs the program, which is stopped after allowed unless Allow extends that time. An error
@@ -60,10 +64,15 @@ func Start(o Options, allowed time.Duration) (*Program, error) {
 		windows.CloseHandle(job)
 		return nil, err
 	}
-	l.timer = time.AfterFunc(allowed, l.Kill)
+	var fired atomic.Bool // the timer itself cannot tell, because Allow rearms it
+	l.timer = time.AfterFunc(allowed, func() {
+		fired.Store(true)
+		l.Kill()
+	})
 	l.wg.Go(func() {
 		defer close(l.done)
 		l.err = l.cmd.Wait()
+		l.expired = fired.Load()
 	})
 	return l, nil
 }
@@ -87,6 +96,10 @@ func (l *Program) Kill() { windows.TerminateJobObject(l.job, codeFailed) }
 
 // Done is closed when the program has exited.
 func (l *Program) Done() <-chan struct{} { return l.done }
+
+// Expired reports whether the program was stopped because its allowed time had passed. Call it only
+// after Done is closed.
+func (l *Program) Expired() bool { return l.expired }
 
 // Wait waits until Done is closed, and returns the program's exit code. After an error that code is
 // unknown.
