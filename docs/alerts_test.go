@@ -87,3 +87,13 @@ func TestAlertsInMonitoringPageExist(t *testing.T) {
 		}
 	}
 }
+
+// No alert advises an eviction, because the lock may have moved to a healthy holder by the time
+// somebody reads the alert.
+func TestNoAlertAdvisesEviction(t *testing.T) {
+	for name, rule := range readAlertRules(t) {
+		if strings.Contains(rule, "chubby evict") {
+			t.Errorf("%s advises chubby evict", name)
+		}
+	}
+}
