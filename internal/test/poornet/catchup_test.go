@@ -1,0 +1,63 @@
+package poornet
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/test/poorlink"
+	"github.com/chubbygo/chubby/internal/test/slow"
+)
+
+// These tests fail if the requests of a catch-up become too large.
+
+// A member has missed some small writes, and then large ones. It catches up over the Raft leader's thin
+// uplink. That neither causes an election nor slows the reads of the other follower.
+func TestCatchUpSparesOtherFollower(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
+	for _, queue := range []time.Duration{400 * time.Millisecond, 2 * time.Second} {
+		runCase(t, fmt.Sprint("queue of ", queue), func(t *testing.T) {
+			cell := newCell(t, 3)
+			cell.Stop(2)
+			time.Sleep(time.Second)
+			writeValues(t, cell.Node(0).Client, 300, 0)
+			writeValues(t, cell.Node(0).Client, 100, 64<<10)
+			cell.net.SetLink("n0", poorlink.Link{Rate: 5 * poorlink.Mbit, Queue: queue})
+			term := cell.Node(1).Status().Term
+			cell.Restart(2)
+			var slowest time.Duration
+			for range 100 {
+				began := time.Now()
+				_, err := cell.Node(1).Get(t.Context(), "/key")
+				must(t, err)
+				slowest = max(slowest, time.Since(began))
+				time.Sleep(100 * time.Millisecond)
+			}
+			t.Log("the slowest read took", slowest)
+			if elections := cell.Node(1).Status().Term - term; elections > 0 || slowest > 300*time.Millisecond {
+				t.Errorf("got %d elections and a read of %v, want none and at most 300 ms", elections, slowest)
+			}
+		})
+	}
+}
+
+// A distant member has missed large writes, and then small ones. It is ready soon after the 6.5 s in which
+// the link carries them.
+func TestCatchUpFillsLinkAfterLargeWrites(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
+	synctest.Test(t, func(t *testing.T) {
+		cell := newCell(t, 3)
+		cell.Stop(2)
+		time.Sleep(time.Second)
+		cell.net.SetRoundTrip("n0", "n1", 0)
+		writeValues(t, cell.Node(0).Client, 150, 16<<10)
+		writeValues(t, cell.Node(0).Client, 5000, 1000)
+		cell.net.SetDefaultRoundTrip(140 * time.Millisecond)
+		cell.net.SetLink("n0", poorlink.Link{Rate: 10 * poorlink.Mbit, Queue: 50 * time.Millisecond})
+		cell.Restart(2)
+		began := time.Now()
+		must(t, cell.Node(2).WaitReady(within(t, 9*time.Second)))
+		t.Log("took", time.Since(began))
+	})
+}
