@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/node/member"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
 const (
-	longListEntries       = 4096    // a list of a directory with more entries counts as long
+	longListEntries = member.LongListEntries // a list of a directory with more entries counts as long
+
 	maxEntriesInLongLists = 4 << 20 // entries in all clients' long lists; each takes some 100 bytes
 	maxWaitingLists       = 64      // long lists of one client that may wait for quota
 	quotaBytesPerEntry    = 256     // this many bytes of contents use as much quota as one entry

@@ -10,10 +10,11 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/base/pace"
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
-// Watches, long directories and backups reach a client in parts. The client chooses a number for
+// Watches, long directories, trees and backups reach a client in parts. The client chooses a number for
 // each of them, and asks for the next part when it has received the last one. So nothing is queued
 // for a client that does not ask, and other responses wait behind one part at most. Between two
 // calls the member keeps a cursor under that number.
@@ -32,11 +33,29 @@ type partSource interface {
 // partCall is a client's call for the next part.
 type partCall struct {
 	cursorNumber uint64
-	maxSize      uint32 // for a list or a backup: the largest part that the client wants
+	maxSize      uint32 // except for a watch: the largest part that the client wants
 	offset       uint64 // for a backup: how many bytes the client has received
 }
 
-// cursorKind has the limits of one kind of long response: watch, list or backup.
+// partTurnTimeout is how long a large part waits for the member's turn.
+const partTurnTimeout = 500 * time.Millisecond
+
+// takeTurnForPart returns how many of the wanted entries a part may have. If the turn does not come
+// soon, the part is small enough to need none. An error would waste the parts that were sent, and a
+// long wait would make the client give up on this member.
+func takeTurnForPart(ctx context.Context, turn *pace.Turn, wanted int) int {
+	if turn.Allows(wanted) {
+		return wanted
+	}
+	ctx, cancel := context.WithTimeout(ctx, partTurnTimeout)
+	defer cancel()
+	if turn.Take(ctx) != nil {
+		return pace.SmallWork
+	}
+	return wanted
+}
+
+// cursorKind has the limits of one kind of long response: watch, list, tree or backup.
 type cursorKind struct {
 	name         string
 	maxPerStream int           // how many cursors of this kind one stream may keep
@@ -46,6 +65,7 @@ type cursorKind struct {
 var (
 	watchCursors  = &cursorKind{"watch", transport.MaxClientWatches, 0}
 	listCursors   = &cursorKind{"list", 16, 30 * time.Second}
+	treeCursors   = &cursorKind{"tree", 16, 30 * time.Second}
 	backupCursors = &cursorKind{"backup", 2, 2 * time.Minute}
 )
 

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/base/pace"
 	"github.com/chubbygo/chubby/internal/node/member"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/state/watch"
@@ -47,7 +49,9 @@ func (s *watchSource) firstPart(ctx context.Context) (part []byte, more bool, er
 
 func (s *watchSource) nextPart(ctx context.Context, _ partCall) (part []byte, more bool, err error) {
 	c := s.conn
+	defer s.watch.Turn.Release()
 	answer, err := s.collectEvents(ctx)
+	s.watch.DropFound()
 	if errors.Is(err, fault.ErrPermission) {
 		// A client of an older release ends its watch only for ErrLagged. After any other error it
 		// registers again at the same revision, which may fail in the same way forever.
@@ -56,16 +60,44 @@ func (s *watchSource) nextPart(ctx context.Context, _ partCall) (part []byte, mo
 	if err != nil {
 		return nil, false, err
 	}
-	// One write may concern thousands of watches, so only a few responses are encoded at a time. While
-	// a response waits for a slot, its events share the state's bytes and need no copy.
-	select {
-	case c.watchAnswerSlots <- struct{}{}:
-	case <-ctx.Done():
-		return nil, false, ctx.Err()
+	if err := c.takeWatchAnswerSlot(ctx, &s.watch.Turn); err != nil {
+		return nil, false, err
 	}
 	answer.Contact = c.node.LeaderContact()
 	answer.For(c.featureLevel)
-	return wire.AppendWatched(nil, &answer), true, nil
+	size := 64
+	for i := range answer.Events {
+		e := &answer.Events[i]
+		size += 104 + 2*len(e.Path) + len(e.Entry.Data) // at least its encoded size
+	}
+	return wire.AppendWatched(make([]byte, 0, size), &answer), true, nil
+}
+
+// takeWatchAnswerSlot waits until a response may be encoded. One write may concern thousands of
+// watches, so only a few responses are encoded at a time. While a response waits for a slot, its events
+// share the state's bytes and need no copy.
+//
+// Slots become free as fast as the client reads, so a caller that has the turn gives it up meanwhile.
+func (c *clientConn) takeWatchAnswerSlot(ctx context.Context, turn *pace.Turn) error {
+	select {
+	case c.watchAnswerSlots <- struct{}{}:
+		return nil
+	default:
+	}
+	hadTurn := turn.Held()
+	turn.Release()
+	select {
+	case c.watchAnswerSlots <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if hadTurn {
+		if err := turn.Take(ctx); err != nil {
+			<-c.watchAnswerSlots
+			return err
+		}
+	}
+	return nil
 }
 
 func (s *watchSource) close() {
@@ -91,7 +123,7 @@ func (s *watchSource) collectEvents(ctx context.Context) (answer wire.Watched, e
 	// If this node falls behind the cell, respond early, so that the client learns of it. The random
 	// delay spreads the moves of thousands of clients over time.
 	defer context.AfterFunc(c.node.Current(), func() { time.AfterFunc(rand.N(wire.AnswerTime), cancel) })()
-	seen, err := w.Next(wait)
+	seen, err := w.NextInTurn(wait)
 	if over := wait.Err(); over != nil && errors.Is(err, over) && ctx.Err() == nil {
 		// Changes of other paths do not wake the watch, so w.Done is as old as the wait. More updates it.
 		var more bool
@@ -101,6 +133,7 @@ func (s *watchSource) collectEvents(ctx context.Context) (answer wire.Watched, e
 	}
 	size := 0
 	for err == nil {
+		answer.Events = slices.Grow(answer.Events, len(seen.Events))
 		for i := range seen.Events {
 			e := &seen.Events[i]
 			size += int(e.Bytes())

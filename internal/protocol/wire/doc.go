@@ -7,7 +7,7 @@
 //	rpc      calls between members
 //	member   calls about the cell's members
 //	outcome  the result of a command
-//	client   calls of remote clients; query, list and locks: their reads, whole or in parts
+//	client   calls of remote clients; query, list, tree and locks: their reads, whole or in parts
 //	cache    calls of caches, of clients and of members
 //	manage   calls of operators, remote or local
 //

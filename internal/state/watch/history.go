@@ -46,31 +46,6 @@ func (h *history) dropOldest() {
 // clear forgets all events.
 func (h *history) clear() { *h = history{first: h.end, end: h.end} }
 
-// appendRevision appends to buf the event with the number next, and the following events of the
-// same revision. It also returns the number after them.
-func (h *history) appendRevision(next uint64, buf []state.Event) ([]state.Event, uint64) {
-	for revision := h.at(next).Revision; next < h.end && h.at(next).Revision == revision; next++ {
-		buf = append(buf, *h.at(next))
-	}
-	return buf, next
-}
-
-// appendTopicRevision is like appendRevision, but takes only the events in a topic's log. next and
-// the returned number are positions in that log.
-func (h *history) appendTopicRevision(log *topicLog, next uint64, buf []state.Event) ([]state.Event, uint64) {
-	rest := log.numbers[next-log.first:]
-	revision := h.at(rest[0]).Revision
-	for _, number := range rest {
-		e := h.at(number)
-		if e.Revision != revision {
-			break
-		}
-		buf = append(buf, *e)
-		next++
-	}
-	return buf, next
-}
-
 // topicLog lists the history's numbers of the events that concern one topic. Positions in the log
 // count from the creation of the topic.
 type topicLog struct {
@@ -79,6 +54,8 @@ type topicLog struct {
 }
 
 func (l *topicLog) end() uint64 { return l.first + uint64(len(l.numbers)) }
+
+func (l *topicLog) at(position uint64) uint64 { return l.numbers[position-l.first] }
 
 func (l *topicLog) add(number uint64) { l.numbers = append(l.numbers, number) }
 
