@@ -103,7 +103,6 @@ func (r *recording) checkAlerts(t *testing.T, want []string, ignored string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	type object = map[string]any
 	var input, alerts []object
 	for _, series := range slices.Sorted(maps.Keys(r.series)) {
 		input = append(input, object{"series": series, "values": r.values(series)})
@@ -112,7 +111,7 @@ func (r *recording) checkAlerts(t *testing.T, want []string, ignored string) {
 		alerts = append(alerts, object{"labels": `{alertname="Chubby` + name + `"}`, "value": 1})
 	}
 	seconds := func(d time.Duration) string { return fmt.Sprint(int(d.Seconds()), "s") }
-	test, err := json.Marshal(object{ // JSON is valid YAML
+	runPromtool(t, object{
 		"rule_files":          []string{rules},
 		"evaluation_interval": "1m",
 		"tests": []object{{
@@ -125,6 +124,14 @@ func (r *recording) checkAlerts(t *testing.T, want []string, ignored string) {
 			}},
 		}},
 	})
+}
+
+// object is a mapping in a YAML file.
+type object = map[string]any
+
+// runPromtool runs a file of promtool's unit tests that has the given contents.
+func runPromtool(t *testing.T, contents object) {
+	test, err := json.Marshal(contents) // JSON is valid YAML
 	file := filepath.Join(t.TempDir(), "test.yml")
 	if err == nil {
 		err = os.WriteFile(file, test, 0o600)

@@ -38,13 +38,8 @@ type dashboard struct {
 	}
 }
 
-// Each query of the dashboard gets data from a real Prometheus that scrapes a real cell. Prometheus
-// scrapes the cell twice, with and without the labels namespace and cluster, as if there were two
-// cells of one name. No query mixes the two, and each variable selects one of them.
-func TestDashboardQueriesReturnData(t *testing.T) {
-	if *prometheus == "" {
-		t.Skip("needs -prometheus")
-	}
+func readDashboard(t *testing.T) dashboard {
+	t.Helper()
 	var d dashboard
 	text, err := os.ReadFile("../../../docs/dashboard.json")
 	if err == nil {
@@ -53,6 +48,17 @@ func TestDashboardQueriesReturnData(t *testing.T) {
 	if err != nil || len(d.Panels) == 0 {
 		t.Fatalf("the dashboard has %d panels: %v", len(d.Panels), err)
 	}
+	return d
+}
+
+// Each query of the dashboard gets data from a real Prometheus that scrapes a real cell. Prometheus
+// scrapes the cell twice, with and without the labels namespace and cluster, as if there were two
+// cells of one name. No query mixes the two, and each variable selects one of them.
+func TestDashboardQueriesReturnData(t *testing.T) {
+	if *prometheus == "" {
+		t.Skip("needs -prometheus")
+	}
+	d := readDashboard(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	api := startPrometheus(ctx, t, startRealCell(ctx, t))
@@ -161,7 +167,6 @@ type prometheusAPI string
 
 // startPrometheus starts a server on a free port of the loopback interface.
 func startPrometheus(ctx context.Context, t *testing.T, targets []string) (api prometheusAPI) {
-	type object = map[string]any
 	dir := t.TempDir()
 	configFile, logFile := filepath.Join(dir, "prometheus.yml"), filepath.Join(dir, "log")
 	config, err := json.Marshal(object{"scrape_configs": []object{{ // JSON is valid YAML
