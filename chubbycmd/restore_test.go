@@ -1,0 +1,52 @@
+package chubbycmd
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/slow"
+)
+
+// "chubby restore" and its dry run succeed wherever the settings lead, but warn if that is a running
+// cell with the restored member.
+func TestRestoreWarnsOfRunningCell(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
+	open := func(o chubby.Options) {
+		o.Cell = "orders"
+		node, err := chubby.Open(o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { node.Close() })
+	}
+	running, waiting, stopped := freeAddr(t), freeAddr(t), freeAddr(t)
+	open(chubby.Options{ID: "db1", Listen: running})
+	open(chubby.Options{ID: "db2", Listen: waiting, Dir: t.TempDir(), Peers: map[string]string{"db1": stopped, "db2": waiting}})
+	code, backup, errs := typed(t, "", "backup", "-", "--addrs", running, "--cell", "orders", "--timeout", "1m")
+	if code != exitDone {
+		t.Fatal(errs)
+	}
+	for name, c := range map[string]struct {
+		addrs, id string
+		warns     bool
+	}{
+		"running cell":                 {stopped + "," + running, "db1", true},
+		"running cell without that ID": {running, "scratch", false},
+		"stopped cell":                 {stopped, "db1", false},
+		"node that waits for its cell": {waiting, "db1", false},
+		"unusable settings":            {"no address", "db1", false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Setenv("CHUBBY_ADDRS", c.addrs)
+			dir := filepath.Join(t.TempDir(), "data")
+			for _, mode := range []string{"--dry-run=true", "--dry-run=false"} {
+				code, _, errs := typed(t, backup, "restore", "-", "--dir", dir, "--id", c.id, mode)
+				if code != exitDone || c.warns && !strings.Contains(errs, "chubby replace db1") || !c.warns && errs != "" {
+					t.Errorf("%s: got exit code %d and %q; want 0, and a warning: %v", mode, code, errs, c.warns)
+				}
+			}
+		})
+	}
+}
