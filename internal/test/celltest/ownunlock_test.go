@@ -9,10 +9,12 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // WithLock returns ErrLockLost after a loss, even if its function then unlocks and returns nil.
 func TestWithLockReportsLossBeforeOwnUnlock(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	for name, lose := range map[string]func(context.Context, *chubbytest.Cell, *chubby.Lock){
 		"interrupted": func(ctx context.Context, cell *chubbytest.Cell, _ *chubby.Lock) {
 			cell.Partition([]int{0})
