@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"time"
 
@@ -87,12 +86,14 @@ func (r *Backend) sendOpened(c *memberConn, k *openedRenewal) {
 	c.opened.seal(k)
 	k.sent = r.clock.Boot()
 	keepAlive := &wire.KeepAlive{Sessions: k.sessions}
-	if !c.stream.IsBusy() || !r.isInOwnCell(c) {
-		k.answer, k.err = c.call(r.ctx, wire.KindRenew, wire.AppendKeepAlive(nil, keepAlive), wire.CallTime)
-		return
+	if c.stream.IsBusy() && r.isInOwnCell(c) {
+		// The sessions could expire while the renewal waits behind large frames, so let Renew find another
+		// stream first. It needs a limit, because it repeats attempts that time out.
+		ctx, cancel := context.WithTimeout(c.stream.Life(), wire.CallTime)
+		defer cancel()
+		if k.answer, k.err = r.Renew(ctx, keepAlive); k.err == nil {
+			return
+		}
 	}
-	// The sessions could expire while the renewal waits behind large frames. Renew finds another stream.
-	if k.answer, k.err = r.Renew(c.stream.Life(), keepAlive); errors.Is(k.err, context.Canceled) {
-		k.err = errNoAnswerYet // The callers have cancelled nothing.
-	}
+	k.answer, k.err = c.call(r.ctx, wire.KindRenew, wire.AppendKeepAlive(nil, keepAlive), wire.CallTime)
 }
