@@ -6,6 +6,7 @@
 //
 //	go run ./bench/clients [-clients 1000] [-measure 30s] [-dir D] [-idle]
 //	go run ./bench/clients -return [-clients 5000] [-dir D]
+//	go run ./bench/clients -readers watch|tree|list [-clients 100] [-dir D]
 //
 // The cost is processor time, in percent of one core. All clients are in the driver's process.
 //
@@ -16,6 +17,10 @@
 // In production each client has a machine of its own. Here the three members share one half of the processors, and the clients share the
 // other half. So on two processors, 5,000 clients are as much work for the members' one processor as 10,000 are for two. If the clients'
 // half is saturated, the members wait for it: the result can be worse than in production, and never better. -return needs Linux.
+//
+// With -readers, all clients follow a tree of 100,000 keys with Watch or ObserveTree, or call List and Locks for 20,000 keys. It prints
+// the members' slowest write and peak memory, and fails if a member loses its lock, there is an election, or a write takes over 2 s.
+// -readers needs Linux, and with "tree" about 60 MB for each client.
 package main
 
 import (
@@ -46,12 +51,19 @@ func main() {
 		return
 	}
 	d := driver{}
-	flag.IntVar(&d.clients, "clients", 1000, "how many")
+	flag.IntVar(&d.clients, "clients", 0, "how many; 0: 1000, or 100 with -readers")
 	flag.DurationVar(&d.measure, "measure", 30*time.Second, "how long processor time is taken, each time")
 	idle := flag.Bool("idle", false, "measure the cell alone, and end")
 	flag.BoolVar(&d.back, "return", false, "kill all members, start them again, and tell when the clients work again (Linux)")
+	flag.StringVar(&d.readers, "readers", "", "let all clients read much at once: watch, tree or list (Linux)")
 	dir := flag.String("dir", "", "where the nodes keep their data; empty: a temporary directory")
 	flag.Parse()
+	if d.clients == 0 {
+		d.clients = 1000
+		if d.readers != "" {
+			d.clients = 100
+		}
+	}
 	if err := d.run(*dir, *idle); err != nil {
 		fmt.Fprintln(os.Stderr, "clients:", err)
 		os.Exit(1)
@@ -62,6 +74,7 @@ type driver struct {
 	clients int
 	measure time.Duration
 	back    bool
+	readers string
 	nodes   []*process
 	addrs   []string
 	peers   string // for startNode
@@ -86,6 +99,9 @@ func (d *driver) run(dir string, idle bool) error {
 	}
 	if d.back {
 		return d.measureReturn(dir)
+	}
+	if d.readers != "" {
+		return d.measureReaders()
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
 	defer cancel()

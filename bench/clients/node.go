@@ -114,7 +114,20 @@ func runNode(id, dir, peers string) error {
 		return err
 	}
 	defer n.Close()
-	answerQuestions(func(question string) (any, error) { return answerNodeQuestion(n, question) })
+	p := &probe{node: n}
+	defer p.running.Wait()
+	ctx, stopProbe := context.WithCancel(context.Background())
+	defer stopProbe()
+	answerQuestions(func(question string) (any, error) {
+		switch question {
+		case "start probe":
+			p.start(ctx, id)
+			return n.Status().Term, nil
+		case "read probe":
+			return p.takeReport()
+		}
+		return answerNodeQuestion(n, question)
+	})
 	return nil
 }
 
