@@ -5,6 +5,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"syscall"
 )
 
 // procEntry is a process as /proc shows it.
@@ -16,7 +17,9 @@ type procEntry struct {
 
 // readOwnDescendants returns the descendants of this process, grouped by the ID of their parent. It
 // reads no other process, because reading thousands of them on a busy core would delay SIGKILL until
-// the next holder runs. Only a kernel without CONFIG_PROC_CHILDREN needs the whole process table.
+// the next holder runs. It reads the whole process table only on a kernel without CONFIG_PROC_CHILDREN,
+// or if that is less work: each thread has its own list of children, and a job can have more threads
+// than the machine has processes.
 //
 // The kernel's list of children can omit one while the parent reaps another. That cannot happen to
 // the guard's own children, because the guard does not reap during a scan.
@@ -27,6 +30,7 @@ func readOwnDescendants() map[int][]procEntry {
 	}
 	children := make(map[int][]procEntry)
 	seen := make(map[string]bool)
+	filesLeft := countSubdirectories("/proc")
 	// The second pass finds the processes that this one has adopted during the first. Repeating until
 	// nothing is new would never end for a program that keeps forking.
 	for range 2 {
@@ -36,6 +40,9 @@ func readOwnDescendants() map[int][]procEntry {
 				continue
 			}
 			seen[pid] = true
+			if filesLeft -= countSubdirectories("/proc/" + pid + "/task"); filesLeft < 0 {
+				return readProcessTable()
+			}
 			if e, ok := readProcess(pid); ok {
 				children[e.parent] = append(children[e.parent], e)
 				queue = append(queue, readChildIDs(pid)...)
@@ -43,6 +50,15 @@ func readOwnDescendants() map[int][]procEntry {
 		}
 	}
 	return children
+}
+
+// countSubdirectories returns the number of subdirectories of dir without reading it, or 0 if dir is gone.
+func countSubdirectories(dir string) int {
+	var stat syscall.Stat_t
+	if syscall.Stat(dir, &stat) != nil {
+		return 0
+	}
+	return max(int(stat.Nlink)-2, 0) // Each has a link to dir, besides dir's own name and ".".
 }
 
 // readChildIDs returns the IDs of a process's children, which the kernel lists for each thread.

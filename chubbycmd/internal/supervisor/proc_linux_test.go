@@ -3,7 +3,9 @@ package supervisor
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"runtime"
 	"syscall"
 	"testing"
 
@@ -15,6 +17,10 @@ func TestScanReadsOnlyDescendants(t *testing.T) {
 	me := os.Getpid()
 	if _, err := os.Stat(fmt.Sprintf("/proc/%d/task/%d/children", me, me)); err != nil {
 		t.Skip("the kernel does not list children")
+	}
+	// On a machine with few processes, as in a container, reading them all would be less work.
+	if countSubdirectories("/proc") < 80+4*runtime.GOMAXPROCS(0) {
+		t.Skip("the machine has too few processes")
 	}
 	holder, lines := begin(t, 0, underSu(`echo $$ >&3; exec sleep 1000`))
 	var job int
@@ -32,6 +38,21 @@ func TestScanReadsOnlyDescendants(t *testing.T) {
 	}
 	holder.Process.Kill()
 	wantEnd(t, lines)
+}
+
+// The number of a process's threads is known without reading their directory.
+func TestThreadsAreCountedWithoutReading(t *testing.T) {
+	sleeper := exec.Command("sleep", "1000")
+	if err := sleeper.Start(); err != nil {
+		t.Fatal(err)
+	}
+	tasks := fmt.Sprintf("/proc/%d/task", sleeper.Process.Pid)
+	alive := countSubdirectories(tasks)
+	sleeper.Process.Kill()
+	sleeper.Wait()
+	if gone := countSubdirectories(tasks); alive != 1 || gone != 0 {
+		t.Errorf("got %d threads, and %d after the exit; want 1 and 0", alive, gone)
+	}
 }
 
 // A child that exits during a scan keeps the guard waiting, because it may have forked. A daemon does not.
