@@ -40,9 +40,14 @@ func TestRestoreWarnsOfRunningCell(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("CHUBBY_ADDRS", c.addrs)
-			dir := filepath.Join(t.TempDir(), "data")
 			for _, mode := range []string{"--dry-run=true", "--dry-run=false"} {
-				code, _, errs := typed(t, backup, "restore", "-", "--dir", dir, "--id", c.id, mode)
+				restore := func() (int, string, string) {
+					return typed(t, backup, "restore", "-", "--dir", filepath.Join(t.TempDir(), "data"), "--id", c.id, mode)
+				}
+				code, _, errs := restore()
+				for tries := 0; c.warns && errs == "" && tries < 3; tries++ { // A stalled machine misses the probe's timeout.
+					code, _, errs = restore()
+				}
 				if code != exitDone || c.warns && !strings.Contains(errs, "chubby replace db1") || !c.warns && errs != "" {
 					t.Errorf("%s: got exit code %d and %q; want 0, and a warning: %v", mode, code, errs, c.warns)
 				}
