@@ -40,6 +40,7 @@ func margins() map[world.Figure]float64 {
 		world.Form.Longest():    3,
 		world.Job.Longest():     0.1,
 		world.CatchUp.Longest(): 0.5,
+		world.Relapse.Longest(): 5,
 		world.Elections:         2,
 		world.Jeopardy:          0,
 		world.Megabytes:         1,

@@ -26,9 +26,7 @@ type binary struct {
 func (b binary) play(ctx context.Context, w world.World) (world.Result, error) {
 	// The timeout is in real time. Only a play whose virtual time has stopped comes near it.
 	cmd := exec.CommandContext(ctx, b.path, "-test.timeout=3m", "-play", "-world", w.String(), fmt.Sprint("-log=", b.log))
-	// Replay's seed also chooses a style of scheduling. All plays of a world share it, so that a fault
-	// which needs one style shows again.
-	cmd.Env = append(cmd.Environ(), "GOMAXPROCS=1", "GOGC=200", fmt.Sprint("REPLAY_SEED=", w.Seed))
+	cmd.Env = append(cmd.Environ(), "GOMAXPROCS=1", "GOGC=200", fmt.Sprint("REPLAY_SEED=", w.Seed+w.Play))
 	cmd.Stderr = os.Stderr
 	var result world.Result
 	out, err := cmd.Output()

@@ -79,8 +79,10 @@ func (c *cell) holdPackets(h world.Host, d time.Duration) {
 	link.Down = true
 	c.net.SetLink(hostName(h), link)
 	time.Sleep(d)
-	c.net.SetLink(hostName(h), c.link(h))
+	c.heal(h)
 }
+
+func (c *cell) heal(h world.Host) { c.net.SetLink(hostName(h), c.link(h)) }
 
 func (c *cell) configure(o *chubby.Options) {
 	o.Network, o.Logger = c.net.Host(o.ID), c.log.With("host", o.ID)

@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"os"
 	"sync"
 	"testing"
@@ -59,6 +60,7 @@ func (p *play) run(ctx context.Context) {
 	time.Sleep(time.Second + time.Duration((p.world.Seed+37*p.world.Play)%200)*time.Millisecond)
 	p.hiccup()
 	p.work(ctx)
+	p.relapse(ctx)
 	for _, lock := range locks {
 		p.referee.call(world.Holder, func() error {
 			return p.cell.client(world.Leader).CheckSequencer(ctx, lock.Sequencer())
@@ -155,4 +157,31 @@ func (p *play) restartVictim(ctx context.Context, after <-chan struct{}) {
 	<-after
 	p.cell.start(world.Victim)
 	p.referee.call(world.CatchUp, func() error { return p.cell.nodes[world.Victim].WaitReady(ctx) })
+}
+
+// relapse lets the hole begin again at many moments, because what a member makes of a hole depends on
+// the phase of its timers. Each time needs a new remote client, since the last one has left that member.
+func (p *play) relapse(ctx context.Context) {
+	w := p.world
+	if w.Fault != world.Hole || w.NearHost != world.Victim {
+		return
+	}
+	random := rand.New(rand.NewPCG(uint64(w.Seed), uint64(w.Play)))
+	for range w.Relapses {
+		p.cell.heal(world.Victim)
+		p.referee.call(world.Relapse, func() error { return p.cell.nodes[world.Victim].WaitReady(ctx) })
+		p.referee.call(world.Relapse, func() error {
+			client, err := p.cell.dial(ctx)
+			if err != nil {
+				return err
+			}
+			defer client.Close()
+			if err := probeSet(ctx, client); err != nil {
+				return err
+			}
+			time.Sleep(time.Second + time.Duration(random.Int64N(int64(time.Second))))
+			p.cell.openHole(world.Victim)
+			return probeSet(ctx, client)
+		})
+	}
 }

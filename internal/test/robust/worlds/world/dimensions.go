@@ -53,6 +53,7 @@ func (w *World) dimensions() []dimension {
 		{"length", &w.Length, "2s 2s 5s 15s"},
 		{"prober", &w.Prober, "0 1 5 5"},
 		{"probe", &w.Probe, "all all all all all get set lock session watch"},
+		{"relapses", &w.Relapses, "0 0 0 12"},
 	}
 }
 

@@ -16,6 +16,7 @@ const (
 	Idle    Step = "idle"    // an idle cell keeps its Raft leader when a packet is lost
 	Job     Step = "job"     // the writers write all values
 	CatchUp Step = "catchup" // the restarted Victim becomes ready
+	Relapse Step = "relapse" // a remote client writes just after a Hole has returned
 	Holder  Step = "holder"  // each holder still has its lock at the end
 
 	Get     Step = "get"

@@ -32,7 +32,7 @@ const (
 // World has a value for each dimension.
 type World struct {
 	Seed int // what the world was drawn from
-	Play int // chooses the lost packets and the moment at which the job begins
+	Play int // chooses the lost packets, the timing and, under replay, the order of goroutines
 
 	Members  int
 	Diskless bool
@@ -60,6 +60,7 @@ type World struct {
 	Length     time.Duration // see Writes
 	Prober     Host
 	Probe      Step // one of Probes, or AllProbes
+	Relapses   int  // how often a Hole at the NearHost heals and returns after the job
 }
 
 // StopsVictim reports whether the Victim is down when the job begins.
