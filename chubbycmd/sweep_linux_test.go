@@ -108,7 +108,7 @@ func stopCrowdOnOneCore(t *testing.T, addr string) {
 	o := jobOutage{
 		command: []string{"taskset", "-c", strconv.Itoa(core), *sweptBinary, "lock"},
 		job:     []string{"setsid", "-fw", "sh", "job"},
-		end:     sweepLease,
+		end:     2 * sweepLease, // also after a slow start, during which the lease was renewed
 	}
 	var wg sync.WaitGroup
 	for i := range 16 {
