@@ -3,6 +3,7 @@
 package chubbycmd
 
 import (
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -16,15 +17,21 @@ func TestRestoreDoesNotReadSettingsFromPipe(t *testing.T) {
 	if code != exitDone {
 		t.Fatal(errs)
 	}
-	pipe := filepath.Join(dir, "pipe")
+	pipe := filepath.Join(dir, ".config", "chubby.json")
+	if err := os.Mkdir(filepath.Dir(pipe), 0o700); err != nil {
+		t.Fatal(err)
+	}
 	if err := unix.Mkfifo(pipe, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	t.Setenv("CHUBBY_ADDRS", addr)
-	for _, variable := range []string{"CHUBBY_SECRET_FILE", "CHUBBY_CONFIG"} {
-		t.Setenv(variable, pipe)
-		if code, _, errs := typed(t, backup, "restore", "-", "--dir", filepath.Join(dir, variable), "--id", "db1"); code != exitDone {
-			t.Errorf("%s: got exit code %d and %q, want 0", variable, code, errs)
-		}
+	t.Setenv("CHUBBY_CONFIG", "")
+	for variable, value := range map[string]string{"CHUBBY_SECRET_FILE": pipe, "CHUBBY_CONFIG": pipe, "HOME": dir} {
+		t.Run(variable, func(t *testing.T) {
+			t.Setenv(variable, value)
+			if code, _, errs := typed(t, backup, "restore", "-", "--dir", filepath.Join(dir, variable), "--id", "db1"); code != exitDone {
+				t.Errorf("got exit code %d and %q, want 0", code, errs)
+			}
+		})
 	}
 }
