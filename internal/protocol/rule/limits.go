@@ -109,6 +109,15 @@ func CheckLease(field string, lease, grace, heartbeat time.Duration) error {
 	return errors.Join(errs...)
 }
 
+// FitDefaultLease returns the default lease of a remote client: lease, unless CheckLease would refuse
+// it. It then returns 20 heartbeat timeouts, which outlast a broken link between members.
+func FitDefaultLease(lease, heartbeat time.Duration) time.Duration {
+	if lease >= 5*heartbeat {
+		return lease
+	}
+	return min(20*heartbeat, LeaseMax)
+}
+
 // CheckName checks a node ID, or the name of a cell or a session.
 func CheckName(s string) error {
 	switch {
