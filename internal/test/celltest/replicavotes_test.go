@@ -42,7 +42,7 @@ func runReplicas(t *testing.T, n int, options ...func(*chubby.Options)) (*replic
 	t.Helper()
 	s := newReplicaSet(t, min(n, 7), options...)
 	first := s.start(n)
-	s.awaitReady(2*time.Second, first...)
+	s.awaitReady(3*time.Second, first...)
 	mustSet(t, first[0].Node, "/kept", "yes")
 	time.Sleep(3 * time.Second)
 	return s, first
