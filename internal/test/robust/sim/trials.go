@@ -34,6 +34,7 @@ var trials = map[Kind]func(*run, Fault) bool{
 	Clone:    (*run).cloneMember,
 	Silence:  (*run).stallHomeMember,
 	Load:     (*run).loadAllNodes,
+	Takeover: (*run).freezeLeaderOfPair,
 }
 
 // membersByID returns the members as a node knows them.

@@ -14,7 +14,9 @@ func quietly(t *testing.T, kind Kind, times int) {
 	seen := 0
 	for seed := uint64(1); seen < times && seed < 20; seed++ {
 		r := &run{plan: NewPlan(seed, time.Second)}
-		if r.plan.Nodes != 3 { // the smallest cell that keeps a quorum without one node
+		if kind == Takeover {
+			r.plan = draw(seed, time.Second, true)
+		} else if r.plan.Nodes != 3 { // the smallest cell that keeps a quorum without one node
 			continue
 		}
 		r.plan.Faults, r.plan.Calm, r.plan.Trial.Kind = nil, 0, kind
@@ -73,3 +75,6 @@ func TestClonedMemberStopsAndOriginalContinues(t *testing.T) { quietly(t, Clone,
 // A dead holder's lock is released even while all nodes are short of CPU and the Raft leader keeps
 // changing.
 func TestDeadHoldersLockIsReleasedUnderLoad(t *testing.T) { quietly(t, Load, 3) }
+
+// When the Raft leader of two nodes with a witness freezes, its peer takes over.
+func TestPeerOfFrozenLeaderTakesOver(t *testing.T) { quietly(t, Takeover, 2) }

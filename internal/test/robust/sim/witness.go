@@ -189,3 +189,22 @@ func (r *run) awaitPairRedundant() {
 		r.fail("all faults are over, and the witness has no vote, or only %v has everything", list())
 	}
 }
+
+// freezeLeaderOfPair freezes the Raft leader of two nodes. Its peer must take over with the witness's
+// vote, and accept writes.
+func (r *run) freezeLeaderOfPair(f Fault) bool {
+	time.Sleep(f.For)
+	lead := r.leader()
+	if r.register == nil || lead < 0 || lead >= r.plan.Nodes || len(r.register.holders()) != 2 {
+		return false
+	}
+	r.cell.Stall(lead)
+	defer r.cell.Resume(lead)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*r.plan.settle())
+	defer cancel()
+	if _, err := r.cell.Node(1-lead).Set(ctx, "/alone", nil); err != nil {
+		r.fail("the Raft leader n%d is frozen, and its peer has not taken over; the witness names %v: %v",
+			lead, r.register.holders(), err)
+	}
+	return true
+}
