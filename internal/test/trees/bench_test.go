@@ -16,20 +16,64 @@ func BenchmarkTree(b *testing.B) {
 		b.Run(fmt.Sprint("keys=", keys), func(b *testing.B) {
 			cell := chubbytest.NewCell(b, 1)
 			local := cell.Leader().Client
-			for dir := range keys / 50 {
-				var ops []chubby.Op
-				for file := range 50 {
-					ops = append(ops, chubby.OpSet(fmt.Sprintf("/t/d%d/f%d", dir, file), make([]byte, 100)))
-				}
-				if _, err := local.Txn(b.Context(), chubby.Txn{Then: ops}); err != nil {
-					b.Fatal(err)
-				}
-			}
+			fillTree(b, local, keys)
 			remote := cell.Dial()
 			b.Run("client=member", func(b *testing.B) { benchmarkClient(b, local, keys) })
 			b.Run("client=remote", func(b *testing.B) { benchmarkClient(b, remote, keys) })
 		})
 	}
+}
+
+// BenchmarkAllInBusyProcess measures one loop over 5,000 files, beside goroutines that compute.
+func BenchmarkAllInBusyProcess(b *testing.B) {
+	tree := fillTree(b, chubbytest.NewCell(b, 1).Leader().Client, 5000)
+	for _, busy := range []int{0, 8} {
+		b.Run(fmt.Sprint("busy=", busy), func(b *testing.B) {
+			defer keepRunning(busy, func() {})()
+			for b.Loop() {
+				for range tree.All() {
+				}
+			}
+		})
+	}
+}
+
+// BenchmarkSetBesideLoops measures a write to three members, while their process keeps looping over
+// 20,000 files.
+func BenchmarkSetBesideLoops(b *testing.B) {
+	leader := chubbytest.NewCell(b, 3).Leader().Client
+	tree := fillTree(b, leader, 20_000)
+	for _, loops := range []int{0, 4, 100} {
+		b.Run(fmt.Sprint("loops=", loops), func(b *testing.B) {
+			defer keepRunning(loops, func() {
+				for range tree.All() {
+				}
+			})()
+			for b.Loop() {
+				if _, err := leader.Set(b.Context(), "/value", nil); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+}
+
+// fillTree writes files of 100 bytes below /t, 50 in each directory, and returns their Tree.
+func fillTree(b *testing.B, c *chubby.Client, files int) chubby.Tree {
+	for dir := range files / 50 {
+		var ops []chubby.Op
+		for file := range 50 {
+			ops = append(ops, chubby.OpSet(fmt.Sprintf("/t/d%d/f%d", dir, file), make([]byte, 100)))
+		}
+		if _, err := c.Txn(b.Context(), chubby.Txn{Then: ops}); err != nil {
+			b.Fatal(err)
+		}
+	}
+	tree, err := c.GetTree(b.Context(), "/t")
+	if err != nil {
+		b.Fatal(err)
+	}
+	return tree
 }
 
 func benchmarkClient(b *testing.B, c *chubby.Client, keys int) {
