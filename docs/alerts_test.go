@@ -39,7 +39,7 @@ func readAlertRules(t *testing.T) map[string]string {
 // to the row's own section if the row has the fix.
 func TestAlertsLinkToTheirRunbookSections(t *testing.T) {
 	const page = "https://github.com/chubbygo/chubby/blob/main/docs/operations.md#"
-	row := regexp.MustCompile("^\\| `(Chubby\\w+)` \\|[^|]*\\|([^|]*)\\|$")
+	row := regexp.MustCompile("^\\| `(Chubby\\w+)` \\|([^|]*)\\|$")
 	link := regexp.MustCompile(`\]\(#([^)]*)\)`)
 	punctuation := regexp.MustCompile(`[^\w -]`)
 	anchors, wanted, section := make(map[string]bool), make(map[string]string), ""
