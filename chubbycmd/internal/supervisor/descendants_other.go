@@ -45,5 +45,8 @@ func (g *guard) listDescendants() []process {
 	return []process{{pid: g.pid, group: cmp.Or(g.processGroup, g.sharedGroup), name: g.programName}}
 }
 
+// addMissedProcesses returns list, because only on Linux can a scan miss a process that an earlier one found.
+func addMissedProcesses(list, _ []process) []process { return list }
+
 // killMarked does nothing, because only on Linux is the environment of other processes read.
 func killMarked(string) {}
