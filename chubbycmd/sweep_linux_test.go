@@ -49,6 +49,18 @@ if [ $(($1 % 5)) = 1 ]; then sleep 0.3; fi
 if [ $1 -gt 0 ] && [ -e chain ]; then sh chain $(($1 - 1)) & fi
 `
 
+// inTerminal runs a command with a terminal as its standard input. The former input is descriptor 7.
+var inTerminal = []string{"sh", "-c", `exec "$@" 7<&0 </dev/ptmx`, "sh"}
+
+// underHidepid runs a command from which /proc hides the processes of other groups. It exits only after
+// the job, because the end of the PID namespace would kill a job that has escaped.
+var underHidepid = []string{"unshare", "--mount", "--pid", "--kill-child", "setsid", "sh", "-c", `
+mount -t proc -o hidepid=2 proc /proc || exit
+setpriv --regid 65534 --clear-groups --inh-caps -sys_ptrace --bounding-set -sys_ptrace "$@"
+code=$?
+if [ -e alive ]; then flock alive true; fi
+exit $code`, "sh"}
+
 // Whenever an outage ends, no job of "chubby lock" or "chubby elect" is alive when its successor gets
 // the lock, and no interrupted job counts as a success. The test takes about three minutes:
 //
@@ -79,13 +91,16 @@ func sweepOutages(t *testing.T, addr string) {
 		"timeout": {"timeout", "600", "sh", "job"},
 		"su":      {"su", "root", "-s", "/bin/sh", "-c", "exec sh job"},
 		"forking": {"sh", "job", "fork"},
+		"session": {"sh", "-c", "exec setsid -w sh job <&7"}, // in a terminal, setsid does not fork
+		"hidden":  {"setpriv", "--regid", "65533", "--clear-groups", "sh", "job"},
 	}
+	wrappers := map[string][]string{"session": inTerminal, "hidden": underHidepid}
 	for together := range slices.Chunk(ends, 2) {
 		var wg sync.WaitGroup
 		for _, end := range together {
 			for _, command := range []string{"lock", "elect"} {
 				for name, job := range jobs {
-					o := jobOutage{command: []string{*sweptBinary, command}, job: job, end: end}
+					o := jobOutage{wrapper: wrappers[name], command: []string{*sweptBinary, command}, job: job, end: end}
 					wg.Go(func() {
 						t.Run(fmt.Sprint(command, ",", name, ",", end), func(t *testing.T) { o.run(t, addr) })
 					})
@@ -136,6 +151,7 @@ func startIdleProcesses(t *testing.T, n int) {
 
 // jobOutage is one case of the sweep: a holder is cut off from the cell as soon as its job runs.
 type jobOutage struct {
+	wrapper      []string // runs the command, if it is not empty
 	command, job []string
 	end          time.Duration // how long after the end of the lease the outage ends
 }
@@ -149,6 +165,11 @@ func (o jobOutage) run(t *testing.T, addr string) (handled bool) {
 	if _, err := exec.LookPath(o.job[0]); err != nil {
 		t.Skip(err)
 	}
+	if len(o.wrapper) > 0 {
+		if out, err := exec.Command(o.wrapper[0], slices.Concat(o.wrapper[1:], []string{"true"})...).CombinedOutput(); err != nil {
+			t.Skipf("this machine does not allow the job's terminal or namespace: %v: %s", err, out)
+		}
+	}
 	dir, path, link := t.TempDir(), "/"+t.Name(), newLine(t, addr)
 	exists := func(name string) bool {
 		_, err := os.Stat(filepath.Join(dir, name))
@@ -156,7 +177,7 @@ func (o jobOutage) run(t *testing.T, addr string) (handled bool) {
 	}
 	mustSucceed(t, os.WriteFile(filepath.Join(dir, "job"), []byte(sweepJob), 0o600))
 	mustSucceed(t, os.WriteFile(filepath.Join(dir, "chain"), []byte(sweepChain), 0o600))
-	holder := startProcess(t, dir, slices.Concat(o.command, []string{
+	holder := startProcess(t, dir, slices.Concat(o.wrapper, o.command, []string{
 		path, "--addrs", link.addr, "--timeout", "1m",
 		"--lease", sweepLease.String(), "--kill-after", sweepKillAfter.String(), "--",
 	}, o.job)...)
