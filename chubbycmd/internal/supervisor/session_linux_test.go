@@ -105,3 +105,17 @@ func TestProgramInOwnSessionCanLeaveDaemon(t *testing.T) {
 	want(t, j.lines, "guarded")
 	j.wantDaemon(t)
 }
+
+// A program in its own session survives a hangup of the terminal, but not a SIGTERM to the holder's group.
+func TestProgramInOwnSessionSurvivesHangup(t *testing.T) {
+	program := exec.Command("sleep", "60")
+	mustSucceed(t, program.Start())
+	pid := program.Process.Pid
+	list := []process{{pid: pid, group: pid, inOtherSession: true, isProgram: true}}
+	g := guard{pid: pid, sharedGroup: syscall.Getpgrp()}
+	g.signalOutsideSharedGroup(list, syscall.SIGHUP)
+	g.signalOutsideSharedGroup(list, syscall.SIGTERM)
+	if err := program.Wait(); program.ProcessState.Sys().(syscall.WaitStatus).Signal() != syscall.SIGTERM {
+		t.Errorf("got %v, want an exit by SIGTERM", err)
+	}
+}
