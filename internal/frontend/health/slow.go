@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
 // slowestAnswer returns the slowest response that any node reports, or 0 if members respond fast.
@@ -44,11 +45,10 @@ func (s *survey) findSlowAnswers() []Finding {
 		f.Text, f.Cure = f.Text+": "+cause, cure
 	case len(s.nodes) < len(s.members):
 		f.Cure = "check whether a member that did not report its status is overloaded or has a slow disk. " +
-			"If network latency is high, raise HeartbeatTimeout and SessionLease on all nodes"
+			"If network latency is high, " + fault.CureLongerTimeout
 	default:
 		f.Text += ", although none is overloaded or has a slow disk"
-		f.Cure = "check whether the machines are being paused. If network latency between them is high, " +
-			"raise HeartbeatTimeout and SessionLease on all nodes"
+		f.Cure = "check whether the machines are being paused. If network latency between them is high, " + fault.CureLongerTimeout
 	}
 	return []Finding{f}
 }
