@@ -47,6 +47,19 @@ func inShop(t *testing.T, f func(t *testing.T, s *shop)) {
 	})
 }
 
+// recoverable is a panic that a shop turns into an error, as a recovery interceptor does.
+type recoverable struct{ err error }
+
+func recoverInto(err *error) {
+	switch p := recover().(type) {
+	case nil:
+	case recoverable:
+		*err = p.err
+	default:
+		panic(p)
+	}
+}
+
 // shopServer is one process of a shop.
 type shopServer struct {
 	*grpc.Server
@@ -72,8 +85,9 @@ func (s *shop) listen(i int) *shopServer {
 	}
 	unary := func(name string) grpc.MethodDesc {
 		info := &grpc.UnaryServerInfo{FullMethod: "/shop/" + name}
-		return grpc.MethodDesc{MethodName: name, Handler: func(_ any, ctx context.Context, _ func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
+		return grpc.MethodDesc{MethodName: name, Handler: func(_ any, ctx context.Context, _ func(any) error, _ grpc.UnaryServerInterceptor) (_ any, err error) {
 			defer time.Sleep(s.linger)
+			defer recoverInto(&err)
 			return server.leader.Unary(ctx, new(message), info, order)
 		}}
 	}
