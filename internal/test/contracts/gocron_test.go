@@ -1,14 +1,17 @@
 package contracts
 
 import (
+	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/go-co-op/gocron/v2"
 
+	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/recipes"
 )
@@ -117,4 +120,74 @@ func TestGocronElectorRunsJobOnlyOnLeader(t *testing.T) {
 			return gocron.WithDistributedElector(e)
 		}), 1) // one run may come early, because the next leader's scheduler has its own timing
 	})
+}
+
+// addLockedJob runs the lines in the documentation of recipes.Locker that pass the Locker to gocron.
+func addLockedJob(t *testing.T, node *chubby.Node, scheduler gocron.Scheduler, report func(context.Context) error) error {
+	task := gocron.NewTask(report)
+	once, err := recipes.NewLocker[gocron.Lock](node.Client, "/jobs", 9*time.Minute)
+	if err != nil {
+		t.Error(err)
+	}
+	_, err = scheduler.NewJob(gocron.DurationJob(10*time.Minute), task,
+		gocron.WithName("report"), gocron.WithDistributedJobLocker(once))
+	return err
+}
+
+// addRunJob runs the lines in the documentation of recipes.Locker that call Run inside the task.
+func addRunJob(t *testing.T, node *chubby.Node, scheduler gocron.Scheduler, report func(context.Context) error) error {
+	once, err := recipes.NewLocker[*chubby.Lock](node.Client, "/jobs", 9*time.Minute)
+	if err != nil {
+		t.Error(err)
+	}
+	task := gocron.NewTask(func(ctx context.Context) error {
+		_, err := once.Run(ctx, "report", report) // report must return when its context ends
+		return err
+	})
+	_, err = scheduler.NewJob(gocron.DurationJob(10*time.Minute), task)
+	return err
+}
+
+// A gocron task that has lost its lock overlaps with the next run, unless the task calls Locker.Run.
+func TestGocronTaskStopsAfterLostLockOnlyUnderRun(t *testing.T) {
+	for name, c := range map[string]struct {
+		addJob  func(*testing.T, *chubby.Node, gocron.Scheduler, func(context.Context) error) error
+		running int32
+	}{"gocron locks": {addLockedJob, 2}, "task calls Run": {addRunJob, 1}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				// Long timeouts make the idle minutes cheap.
+				cell := chubbytest.NewCell(t, 3, func(o *chubby.Options) { o.HeartbeatTimeout, o.SessionLease = 3*time.Second, time.Minute })
+				cell.Leader()
+				var started, running atomic.Int32
+				report := func(ctx context.Context) error {
+					started.Add(1)
+					running.Add(1)
+					defer running.Add(-1)
+					<-ctx.Done()
+					return ctx.Err()
+				}
+				for i := range 3 {
+					scheduler, err := gocron.NewScheduler()
+					if err != nil {
+						t.Fatal(err)
+					}
+					defer scheduler.Shutdown()
+					if err := c.addJob(t, cell.Node(i), scheduler, report); err != nil {
+						t.Fatal(err)
+					}
+					scheduler.Start()
+					if err := scheduler.Jobs()[0].RunNow(); err != nil { // only the first scheduler gets the lock
+						t.Fatal(err)
+					}
+					time.Sleep(10 * time.Second)
+				}
+				cell.Partition([]int{0})
+				time.Sleep(11 * time.Minute)
+				if started.Load() != 2 || running.Load() != c.running {
+					t.Errorf("%d runs have started and %d are running, want 2 and %d", started.Load(), running.Load(), c.running)
+				}
+			})
+		})
+	}
 }
