@@ -320,3 +320,29 @@ func TestNamed(t *testing.T) {
 		t.Errorf("%v, %v, want the host itself", got, err)
 	}
 }
+
+// A narrow route delivers small writes, and nothing from the first large write on.
+func TestNarrowRouteLosesLargeWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := memnet.New()
+		n.Narrow("b", "a", 5)
+		deliver := func(writes ...string) string {
+			a, b := pair(t, n)
+			for _, text := range writes {
+				if _, err := io.WriteString(a, text); err != nil {
+					t.Fatal(err)
+				}
+			}
+			b.SetReadDeadline(time.Now().Add(time.Second))
+			got, _ := io.ReadAll(b)
+			return string(got)
+		}
+		if got := deliver("small", "too large", "late"); got != "small" {
+			t.Errorf("the narrow route delivered %q, want only the first write", got)
+		}
+		n.Narrow("a", "b", 0)
+		if got := deliver("too large"); got != "too large" {
+			t.Errorf("the repaired route delivered %q, want the whole write", got)
+		}
+	})
+}
