@@ -70,17 +70,22 @@ func countYields(tree chubby.Tree) (yields int) {
 	return yields
 }
 
-// keepRunning starts goroutines that call f again and again, until stop is called.
+// keepRunning starts goroutines that call f again and again, until stop is called. It returns once
+// each goroutine has finished its first call.
 func keepRunning(goroutines int, f func()) (stop func()) {
 	var stopped atomic.Bool
-	var running sync.WaitGroup
+	var started, running sync.WaitGroup
+	started.Add(goroutines)
 	for range goroutines {
 		running.Go(func() {
+			f()
+			started.Done()
 			for !stopped.Load() {
 				f()
 			}
 		})
 	}
+	started.Wait()
 	return func() {
 		stopped.Store(true)
 		running.Wait()
