@@ -77,10 +77,16 @@ func wantAtMost(t *testing.T, what string, took, limit time.Duration) {
 // When three of six distant replicas without disks are closed, the cell removes them and keeps its keys.
 func TestDistantReplicasLeaveWhenClosed(t *testing.T) {
 	slow.SkipUnlessEnabled(t)
-	for name, first := range map[string]int{"with the Raft leader": 0, "followers": 1} {
+	for name, c := range map[string]struct {
+		first     int
+		roundTrip time.Duration
+	}{
+		"followers, before timeouts grow":       {1, 70 * time.Millisecond},
+		"with the Raft leader, across an ocean": {0, 300 * time.Millisecond},
+	} {
 		runCase(t, name, func(t *testing.T) {
-			cell, order := newOrderedCell(t, 6, 300*time.Millisecond, withoutDisks)
-			closeNodes(cell, 0, order[first:first+3]...)
+			cell, order := newOrderedCell(t, 6, c.roundTrip, withoutDisks)
+			closeNodes(cell, 0, order[c.first:c.first+3]...)
 			stays := cell.Node(order[5])
 			wantKey(t, stays)
 			if got := len(stays.Status().Members); got != 3 {
