@@ -110,19 +110,37 @@ func (c oneConfigMap) Update(_ context.Context, from client.Object, _ ...client.
 }
 
 // In the example Kubernetes operator, a former leader cannot overwrite a ConfigMap that a newer
-// leader has already written.
+// leader has already written, even if the newer leader is in a later epoch of the cell.
 func TestReplacedLeaderDoesNotOverwrite(t *testing.T) {
-	kube := oneConfigMap{m: &corev1.ConfigMap{}}
-	reconcileAs := func(generation uint64) error {
-		token := chubby.Sequencer{Cell: "operator", Epoch: 1, Path: election, Mode: chubby.Exclusive, Generation: generation}
-		_, err := (&keyCounter{client: kube, token: token}).Reconcile(t.Context(), ctrl.Request{})
-		return err
+	for _, former := range []chubby.Sequencer{newToken("operator", 2, 4), newToken("operator", 1, 900)} {
+		if m, err := reconcileAfter(t, newToken("operator", 2, 5), former); err == nil || m.Annotations[keysAnnotation] != "0" {
+			t.Errorf("the replaced leader %v got %v, and left the annotations %v", former, err, m.Annotations)
+		}
 	}
-	if err := reconcileAs(2); err != nil {
+}
+
+// The example Kubernetes operator reconciles a ConfigMap that has the token of another, younger cell.
+func TestTokenOfAnotherCellIsReplaced(t *testing.T) {
+	own := newToken("operator", 1, 1)
+	m, err := reconcileAfter(t, newToken("local", 2, 5), own)
+	if err != nil || m.Annotations[keysAnnotation] != "1" || m.Annotations[tokenAnnotation] != own.String() {
+		t.Errorf("the leader got %v, and left the annotations %v", err, m.Annotations)
+	}
+}
+
+func newToken(cell string, epoch, generation uint64) chubby.Sequencer {
+	return chubby.Sequencer{Cell: cell, Epoch: epoch, Path: election, Mode: chubby.Exclusive, Generation: generation}
+}
+
+// reconcileAfter reconciles an empty ConfigMap with the first token, adds a key, and reconciles the
+// ConfigMap with the second token.
+func reconcileAfter(t *testing.T, first, second chubby.Sequencer) (*corev1.ConfigMap, error) {
+	t.Helper()
+	kube := oneConfigMap{m: &corev1.ConfigMap{}}
+	if _, err := (&keyCounter{client: kube, token: first}).Reconcile(t.Context(), ctrl.Request{}); err != nil {
 		t.Fatal(err)
 	}
 	kube.m.Data = map[string]string{"a": "1"}
-	if err := reconcileAs(1); err == nil || kube.m.Annotations[keysAnnotation] != "0" {
-		t.Errorf("the replaced leader got %v, and left the annotations %v", err, kube.m.Annotations)
-	}
+	_, err := (&keyCounter{client: kube, token: second}).Reconcile(t.Context(), ctrl.Request{})
+	return kube.m, err
 }
