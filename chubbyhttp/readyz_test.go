@@ -1,0 +1,19 @@
+package chubbyhttp
+
+import (
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/base/fault"
+)
+
+// The readiness probe advises deleting an address only together with the condition for that.
+func TestReadyzGivesConditionForDeletingAddress(t *testing.T) {
+	w := httptest.NewRecorder()
+	serveReadyz(w, chubby.Status{Waits: "nobody answers at 10.0.0.7:8900; " + fault.CureNoReplica})
+	if got := w.Body.String(); !strings.Contains(got, fault.CureDeadReplica) {
+		t.Errorf("got %q, want the advice with its condition", got)
+	}
+}
