@@ -174,3 +174,28 @@ func TestClosingWithoutQuorumIsQuickWithLongTimeouts(t *testing.T) {
 		wantAtMost(t, "Close", closeNodes(cell, 0, order[1]), closeLimit)
 	})
 }
+
+// A member with a disk no longer counts as leaving once it has restarted among replicas without disks.
+func TestRestartedMemberNoLongerCountsAsLeaving(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
+	restart := func(t *testing.T) (cell *chubbytest.Cell, replicas []int, restarted *chubby.Node) {
+		cell, order := newOrderedCell(t, 3, time.Millisecond, withoutDisks)
+		dir := t.TempDir()
+		withDisk := cell.Add(func(o *chubby.Options) { o.Dir = dir })
+		must(t, cell.Node(withDisk).WaitReady(within(t, time.Minute)))
+		cell.Stop(order[2])
+		cell.Restart(withDisk)
+		must(t, cell.Node(withDisk).WaitReady(within(t, time.Minute)))
+		time.Sleep(6 * time.Second)
+		return cell, order[:2], cell.Node(withDisk)
+	}
+	runCase(t, "a new replica is soon ready", func(t *testing.T) {
+		cell, _, _ := restart(t)
+		must(t, cell.Node(cell.Add()).WaitReady(within(t, 5*time.Second)))
+	})
+	runCase(t, "the member keeps the cell when the replicas close", func(t *testing.T) {
+		cell, replicas, restarted := restart(t)
+		closeNodes(cell, 0, replicas...)
+		wantKey(t, restarted)
+	})
+}
