@@ -45,11 +45,13 @@ func TestServiceConfigTimeoutCoversRefusedAttempts(t *testing.T) {
 		warmUp       time.Duration
 		waitForReady bool
 		executions   int32
+		outage       time.Duration // of the client's cell, from the start of the call
 	}{
-		"long warm-up":  {time.Minute, true, 0},
-		"short warm-up": {timeout / 2, true, 1},
+		"long warm-up":               {time.Minute, true, 0, 0},
+		"short warm-up":              {timeout / 2, true, 1, 0},
+		"short warm-up after outage": {7 * time.Second, true, 1, 5 * time.Second},
 		// This call would fail if the resolver began with an empty state, to have gRPC apply the config.
-		"first call fails fast": {0, false, 1},
+		"first call fails fast": {0, false, 1, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inShop(t, func(t *testing.T, s *shop) {
@@ -66,9 +68,15 @@ func TestServiceConfigTimeoutCoversRefusedAttempts(t *testing.T) {
 					})
 				})
 				<-elected
+				limit := timeout + 500*time.Millisecond // the cell's first response takes a few round trips
+				if c.outage > 0 {
+					s.cell.Partition([]int{2})
+					s.after(c.outage, s.cell.Heal)
+					limit += 2 * c.outage
+				}
 				began := time.Now()
 				err := s.dialLeader(config).Invoke(t.Context(), "/shop/Order", new(message), new(message), grpc.WaitForReady(c.waitForReady))
-				if took := time.Since(began); took > timeout {
+				if took := time.Since(began); took > limit {
 					t.Errorf("a call with a timeout of %v took %v", timeout, took)
 				}
 				if (err == nil) != (c.executions == 1) || s.orders.Load() != c.executions {
