@@ -295,3 +295,42 @@ func TestEmptyResponseWithLengthIsForwarded(t *testing.T) {
 		})
 	}
 }
+
+// The handler forgets a server after its Shutdown, so that a new server can take its variable.
+func TestServerIsForgottenAfterShutdown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := site{next: sendEvents}.startPiped(t, openNode(t).Client, "1/1")
+		stream := p.readStream("GET", "standby", "text/event-stream")
+		time.Sleep(time.Second)
+		p.standby.shutDown(t)
+		<-stream
+		time.Sleep(2 * shutdownMemory)
+		if _, known := p.standby.servers.Load(p.standby.http); known {
+			t.Error("the handler still knows the server")
+		}
+	})
+}
+
+// The leader announces that it closes a connection, also if middleware has read the body for next.
+func TestLeaderAnnouncesEndOfConnectionAfterUnreadUpload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := site{
+			next: func(w http.ResponseWriter, _ *http.Request) { w.Write(make([]byte, 5000)) },
+			around: func(h http.Handler) http.Handler {
+				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					body, _ := io.ReadAll(r.Body)
+					r.Body = io.NopCloser(bytes.NewReader(body))
+					h.ServeHTTP(w, r)
+				})
+			},
+		}.startPiped(t, openNode(t).Client, "1/1")
+		resp, err := p.send("POST", "leader", bytes.NewReader(make([]byte, 300<<10)), "Expect", "100-continue")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		if _, err := io.ReadAll(resp.Body); err != nil || !resp.Close {
+			t.Errorf("got error %v and Close %v, want a whole response with Connection: close", err, resp.Close)
+		}
+	})
+}
