@@ -114,6 +114,7 @@ func TestProgramInOwnSessionSurvivesHangup(t *testing.T) {
 	list := []process{{pid: pid, group: pid, inOtherSession: true, isProgram: true}}
 	g := guard{pid: pid, sharedGroup: syscall.Getpgrp()}
 	g.signalOutsideSharedGroup(list, syscall.SIGHUP)
+	g.signalRest(list, syscall.SIGHUP) // A holder that leads the terminal's session gets the hangup alone.
 	g.signalOutsideSharedGroup(list, syscall.SIGTERM)
 	if err := program.Wait(); program.ProcessState.Sys().(syscall.WaitStatus).Signal() != syscall.SIGTERM {
 		t.Errorf("got %v, want an exit by SIGTERM", err)
