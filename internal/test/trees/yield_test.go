@@ -37,6 +37,24 @@ func TestOnlyCrowdOfLoopsYields(t *testing.T) {
 	}
 }
 
+// Loops that are shorter than a time slice yield now and then, so that a crowd of them is noticed.
+func TestShortLoopsYieldNowAndThen(t *testing.T) {
+	var tree chubby.Tree
+	inCell(t, false, func(e *env) {
+		e.fill(100, 0)
+		tree = e.get("/t")
+	})
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	const rounds = 50 // each has one yield on average
+	yields := 0
+	for range rounds {
+		yields += countYields(tree)
+	}
+	if yields < rounds/3 {
+		t.Errorf("got %d yields in %d files, want about %d", yields, rounds*countedFiles, rounds)
+	}
+}
+
 // suspendLoops starts loops over tree, which stay at their first file until stop is called.
 func suspendLoops(tree chubby.Tree, loops int) (stop func()) {
 	var stops []func()
