@@ -140,20 +140,18 @@ func (r *robot) readLogs(report health.Report) (acted bool) {
 	return acted
 }
 
-// correctPeers follows the advice of waiting nodes whose Peers name a member that was removed.
-func (r *robot) correctPeers(finding string) (acted bool) {
-	if !strings.Contains(finding, "remove obsolete addresses") || len(r.leaders()) == 0 {
+// correctPeers follows the advice for an empty node that waits for its Peers beside a working cell.
+func (r *robot) correctPeers(f health.Finding) bool {
+	m, leader := r.named(f.Text, `.*`)[0], r.named(f.Cure, `Join set to \S* and without Peers`)
+	waitsForAddresses := strings.Contains(f.Text, "obsolete addresses") || strings.Contains(f.Text, "all of Peers must be up")
+	if len(leader) == 0 || !waitsForAddresses {
 		return false
 	}
-	for _, m := range r.named(finding, `^\S*`) {
-		if slices.ContainsFunc(r.machines, func(o *machine) bool { return o.retired && m.opts.Peers[o.id] != "" }) {
-			r.took("correct Peers")
-			m.opts.Peers, m.opts.Join = nil, []string{r.leaders()[0].addr()}
-			r.startEmpty(m, "")
-			acted = true
-		}
-	}
-	return acted
+	r.took("correct Peers")
+	m.opts.Peers, m.opts.Join = nil, []string{leader[0].addr()}
+	r.stop(m, false)
+	r.world.start(m)
+	return true
 }
 
 // areMostVotersLost is the condition of every last resort. As the runbook says, the robot checks whether
@@ -204,7 +202,7 @@ func (r *robot) follow(f health.Finding, report health.Report) (acted bool) {
 		if strings.Contains(f.Cure, "restore a backup") && len(r.survivors()) == 0 {
 			return r.restore(r.root + "/backup")
 		}
-		return strings.HasPrefix(f.Cure, "start ") && r.start(r.machines) || r.correctPeers(f.Text)
+		return strings.HasPrefix(f.Cure, "start ") && r.start(r.machines) || r.correctPeers(f)
 	case health.TwoCells:
 		return !r.diskless && r.keepOneCell(f)
 	case health.Twin:
@@ -277,7 +275,7 @@ func (r *robot) regainQuorum(f health.Finding, report health.Report) bool {
 func (r *robot) replaceMember(f health.Finding, report health.Report) bool {
 	m := r.named(f.Text, `.*`)[0]
 	switch {
-	case r.start([]*machine{m}), r.correctPeers(f.Text):
+	case r.start([]*machine{m}), r.correctPeers(f):
 		return true
 	case len(f.Type) == 0, f.Kind == health.Silent && m.hasData && m.exitErr == nil,
 		strings.Contains(f.Cure, "have a quorum") && !hasQuorum(report):
