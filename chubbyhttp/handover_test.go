@@ -344,3 +344,18 @@ func TestLateSuccessReplacesDefaultStatusOfMiddleware(t *testing.T) {
 		}),
 	}.wantInHandover(t, "1/1", "POST", "200 whole done")
 }
+
+// The client gets the status if the term ends while the handler copies from a slow source that ignores
+// the context, such as the output of a command.
+func TestCopyFromSlowSourceKeepsStatus(t *testing.T) {
+	site{next: func(w http.ResponseWriter, r *http.Request) {
+		output, command := io.Pipe()
+		go func() {
+			defer command.Close()
+			io.WriteString(command, "started")
+			<-r.Context().Done()
+			time.Sleep(3 * writeGracePeriod)
+		}()
+		io.Copy(w, output)
+	}}.wantInHandover(t, "1/1", "POST", "200 cut started")
+}
