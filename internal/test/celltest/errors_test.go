@@ -45,6 +45,7 @@ func TestErrorsWrapContextCause(t *testing.T) {
 				"Create":    second(c.Create(ended, "/a", nil, chubby.CreateOptions{})),
 				"Txn":       second(c.Txn(ended, chubby.Txn{Then: []chubby.Op{chubby.OpGet("/a")}})),
 				"Members":   second(c.Members(ended)),
+				"Sessions":  second(listSessions(ended, c)),
 				"Lock":      second(c.Lock(waits(), "/held")),
 				"RunLeader": c.RunLeader(waits(), "/held", nil, func(context.Context, *chubby.Leadership) error { return nil }),
 				"recipe":    latch.Wait(waits()),
@@ -115,6 +116,7 @@ func TestErrorsMatchOneContextError(t *testing.T) {
 				check("Lock", errOf(c.Lock(ending(), "/a")))
 				check("NewSession", errOf(c.NewSession(ending(), chubby.SessionOptions{})))
 				check("Members", errOf(c.Members(ending())))
+				check("Sessions", errOf(listSessions(ending(), c)))
 				check("RemoveMember", c.RemoveMember(ending(), "n2"))
 				check("recipe", latch.Wait(ending()))
 			}

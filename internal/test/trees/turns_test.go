@@ -136,6 +136,17 @@ func TestManyLocksWaitForTurn(t *testing.T) {
 	})
 }
 
+// A list of sessions waits for the member's turn.
+func TestSessionsWaitForTurn(t *testing.T) {
+	onBoth(t, func(e *env) {
+		e.wantWaitsForTurn(3*time.Second, func() {
+			for _, err := range e.reader.Sessions(e.ctx) {
+				e.ok(nil, err)
+			}
+		})
+	})
+}
+
 // Small responses need no turn, even if they concern a large tree or follow a large revision.
 func TestSmallReadsNeedNoTurn(t *testing.T) {
 	onBoth(t, func(e *env) {
