@@ -46,6 +46,8 @@ func TestCommandsGiveUpWithOneAddressAndNoQuorum(t *testing.T) {
 		"backup " + os.DevNull:       exitUnavailable,
 		"backup " + dir:              exitUnavailable,
 		"evict /job":                 exitUnavailable,
+		"evict --session 1":          exitUnavailable,
+		"sessions":                   exitUnavailable,
 		"watch /job":                 exitUnavailable,
 		"leader --watch /job":        exitUnavailable,
 	} {
