@@ -158,6 +158,8 @@ func (c *cell) prepare(t *testing.T, what string) {
 		c.await(t, arg)
 	case "hold":
 		c.hold(t, arg)
+	case "hang":
+		c.hang(t, arg)
 	case "elect":
 		c.elect(t, arg)
 	case "chubby":
@@ -187,6 +189,18 @@ func (c *cell) await(t *testing.T, text string) {
 func (c *cell) hold(t *testing.T, path string) {
 	t.Helper()
 	if _, err := c.dial(t, 5*heartbeat).Lock(t.Context(), path); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// hang opens a named session with a short lease and an ephemeral key in /workers, and never closes it.
+func (c *cell) hang(t *testing.T, name string) {
+	t.Helper()
+	s, err := c.dial(t, 5*heartbeat).NewSession(t.Context(), chubby.SessionOptions{Name: name})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Create(t.Context(), "/workers/"+name, nil, chubby.CreateOptions{Ephemeral: true}); err != nil {
 		t.Fatal(err)
 	}
 }
