@@ -348,14 +348,59 @@ func TestLateSuccessReplacesDefaultStatusOfMiddleware(t *testing.T) {
 // The client gets the status if the term ends while the handler copies from a slow source that ignores
 // the context, such as the output of a command.
 func TestCopyFromSlowSourceKeepsStatus(t *testing.T) {
+	for _, size := range []int{1, 2 * sniffBytes} {
+		t.Run(fmt.Sprint(size), func(t *testing.T) { wantCopyToKeepStatus(t, strings.Repeat("x", size)) })
+	}
+}
+
+func wantCopyToKeepStatus(t *testing.T, text string) {
 	site{next: func(w http.ResponseWriter, r *http.Request) {
 		output, command := io.Pipe()
 		go func() {
 			defer command.Close()
-			io.WriteString(command, "started")
+			io.WriteString(command, text)
 			<-r.Context().Done()
 			time.Sleep(3 * writeGracePeriod)
 		}()
 		io.Copy(w, output)
-	}}.wantInHandover(t, "1/1", "POST", "200 cut started")
+	}}.wantInHandover(t, "1/1", "POST", "200 cut "+text)
+}
+
+// A copy that began during the term is cut, even if its source yields bytes only after the term.
+func TestCopyThatBeganInTermIsCut(t *testing.T) {
+	site{next: func(w http.ResponseWriter, r *http.Request) {
+		output, query := io.Pipe()
+		go func() {
+			<-r.Context().Done()
+			io.WriteString(query, "row 1,")
+			query.CloseWithError(r.Context().Err())
+		}()
+		io.Copy(w, output)
+	}}.wantInHandover(t, "1/1", "POST", "200 cut row 1,")
+}
+
+// As without ToLeader, the status of a POST is sent over TCP once a copy has read its first bytes.
+func TestCopySendsStatusBeforeSourceEnds(t *testing.T) {
+	output, command := io.Pipe()
+	defer command.Close()
+	p := site{next: func(w http.ResponseWriter, _ *http.Request) { io.Copy(w, output) }}.start(t, openNode(t).Client, orders)
+	p.lead(t, p.server.URL)
+	text := strings.Repeat("x", 2*sniffBytes)
+	go io.WriteString(command, text)
+	client := http.Client{Transport: p.newTransport(t, 1), Timeout: time.Minute}
+	resp, err := client.Post(p.server.URL, "", nil)
+	command.Close()
+	wantPrefix(t, describeOutcome(resp, err), "200 whole "+text)
+}
+
+// A GET whose handler still writes after the grace period gets no status, so that its client repeats it.
+func TestOverdueGetGetsNoStatus(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := site{next: afterTerm(func(w http.ResponseWriter) {
+			io.WriteString(w, "row 1,")
+			time.Sleep(time.Second)
+			io.WriteString(w, "row 2")
+		})}.startHandover(t, "1/1")
+		wantPrefix(t, describeOutcome(p.send("GET", "leader", nil)), "no status")
+	})
 }
