@@ -33,7 +33,7 @@ func rewriteAsLevel5(t *testing.T, r *slot) {
 
 func vote(t *testing.T, v *Voter, id, self raft.ServerID, term uint64, last Position) bool {
 	t.Helper()
-	ok, _, err := v.Vote(t.Context(), id, self, term, last)
+	ok, _, err := v.Vote(t.Context(), id, self, term, last, stillWanted)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +71,7 @@ func TestWitnessRefusesRolledBackDisk(t *testing.T) {
 	va.Connect(func() Local { return Local{Applied: Position{4, 20}} })
 	refused := func(term uint64, last Position) {
 		t.Helper()
-		if ok, newer, err := New(r).Vote(t.Context(), id, a, term, last); ok || newer != 0 || !errors.Is(err, ErrOldDisk) {
+		if ok, newer, err := New(r).Vote(t.Context(), id, a, term, last, stillWanted); ok || newer != 0 || !errors.Is(err, ErrOldDisk) {
 			t.Errorf("term %d, log %v: %v, %d, %v; want ErrOldDisk", term, last, ok, newer, err)
 		}
 	}
