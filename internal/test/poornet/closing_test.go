@@ -199,3 +199,21 @@ func TestRestartedMemberNoLongerCountsAsLeaving(t *testing.T) {
 		wantKey(t, restarted)
 	})
 }
+
+// When one of three voters without disks has died and the other two are closed, a new replica that gets
+// its vote during their Close keeps the cell and its keys.
+func TestSuccessorThatIsPromotedDuringCloseKeepsCell(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inZones := func(o *chubby.Options) { o.Zone = fmt.Sprint("zone", o.ID[1]%3) }
+		cell, order := newOrderedCell(t, 3, time.Millisecond, withoutDisks, inZones)
+		successor := cell.Add()
+		defer cell.Crash(successor)
+		time.Sleep(2 * time.Second) // The new replica joins, and its trial has not ended yet.
+
+		cell.Partition([]int{order[1]})
+		cell.Crash(order[1])
+		time.Sleep(1500 * time.Millisecond)
+		closeNodes(cell, 0, order[0], order[2])
+		wantKey(t, cell.Node(successor))
+	})
+}
