@@ -203,6 +203,7 @@ func TestRestartedMemberNoLongerCountsAsLeaving(t *testing.T) {
 // When one of three voters without disks has died and the other two are closed, a new replica that gets
 // its vote during their Close keeps the cell and its keys.
 func TestSuccessorThatIsPromotedDuringCloseKeepsCell(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	synctest.Test(t, func(t *testing.T) {
 		inZones := func(o *chubby.Options) { o.Zone = fmt.Sprint("zone", o.ID[1]%3) }
 		cell, order := newOrderedCell(t, 3, time.Millisecond, withoutDisks, inZones)
