@@ -19,6 +19,83 @@ func (f *fleet) flapLine() {
 	f.maybeTestPromise()
 }
 
+// delayPackets cuts the network between the two nodes, once or several times. Most cuts also hit the
+// way from one or both nodes to the store, whose packets then arrive after the fault is over. Then the
+// operator acts on a promise.
+func (f *fleet) delayPackets() {
+	defer f.register.clearFaults()
+	// The store stays below a second, because the manual promises less for a slower store.
+	f.register.setFaults(pick(f.rng, 20*time.Millisecond, 200*time.Millisecond, 800*time.Millisecond), 0)
+	pair := shuffled(f.rng, f.replicas())
+	offline := pair[:pick(f.rng, 0, 1, 1, 1, 2)]
+	cuts, longest := 1, pick(f.rng, 1500*time.Millisecond, 5*time.Second, 17*time.Second)
+	if oneIn(f.rng, 3) {
+		cuts, longest = 2+f.rng.IntN(4), time.Second
+	}
+	for range cuts {
+		f.sleep(600 * time.Millisecond)
+		lasts := 150*time.Millisecond + upTo(f.rng, longest)
+		f.logf("the nodes cannot reach each other for %v, and %v cannot reach the store", lasts, offline)
+		for _, r := range offline {
+			// If this outage begins later, it can hit a write whose read has got through.
+			from := time.Now().Add(upTo(f.rng, pick(f.rng, time.Millisecond, time.Second)))
+			r.storeOutage.Store(&outage{from, time.Now().Add(lasts)})
+		}
+		f.net.Partition([]string{pair[0].host})
+		time.Sleep(lasts)
+		f.net.Heal()
+	}
+	f.lastLoss = time.Now()
+	f.awaitLastingPromise(f.pairStatusLag() + upTo(f.rng, pick(f.rng, time.Millisecond, 4*time.Second, latenessMax)))
+	f.register.clearFaults()
+	f.actOnPromise("the status of both nodes", 1, f.chooseVictims(pair, 1))
+}
+
+// pairStatusLag is how long the status of a pair may allow a failure that the register would not.
+func (f *fleet) pairStatusLag() time.Duration { return max(2*time.Second, f.noticeTime()) }
+
+// awaitLastingPromise waits until the status of both nodes has allowed a failure for d without a break.
+// Meanwhile the status must not contradict the register for longer than pairStatusLag.
+func (f *fleet) awaitLastingPromise(d time.Duration) {
+	deniedAt, rightAt := time.Now(), time.Now()
+	lasts := func() bool {
+		allowed := f.leaderStatus().Tolerated > 0
+		for _, p := range f.processes() {
+			allowed = allowed && p.node.Status().Ready
+		}
+		if !allowed {
+			deniedAt = time.Now()
+		}
+		holders := f.register.holders()
+		if !allowed || len(holders) == 2 {
+			rightAt = time.Now()
+		} else if wrong := time.Since(rightAt); wrong > f.pairStatusLag() {
+			f.fatalf("for %v the status has allowed a failure, and the register names only %v", wrong, holders)
+		}
+		return time.Since(deniedAt) >= d
+	}
+	if !poll(healTime+d, 50*time.Millisecond, lasts) {
+		f.fatalf("the fault is over, and the status does not allow a failure for %v without a break", d)
+	}
+}
+
+// rebootWithLostSYN cuts the power of one node. When the node returns, one of its connections opens a
+// second later than the others. Soon after the node is ready, the operator kills its peer.
+func (f *fleet) rebootWithLostSYN() {
+	pair := shuffled(f.rng, f.replicas())
+	if oneIn(f.rng, 2) {
+		defer f.pausePrograms()() // Responses to writes would hide that the heartbeats get none.
+	}
+	f.stop(pair[0], powerCut)
+	time.Sleep(2*time.Second + upTo(f.rng, 3*time.Second))
+	f.dialsUntilLoss.Store(1 + f.rng.Int64N(8))
+	f.startAll(pair)
+	f.awaitReady(pair[0])
+	f.dialsUntilLoss.Store(0)
+	f.sleep(time.Second)
+	f.actOnPromise("WaitReady", 1, pair[1:])
+}
+
 // deleteRegister deletes the witness's value, as the docs demand after its store was restored.
 func (f *fleet) deleteRegister() {
 	f.register.replaceValue(nil)

@@ -74,6 +74,8 @@ var steps = []step{
 	{name: "two pods of one name", fits: both(replacesByItself, bearsFailure), take: (*fleet).startTwins, noFaults: true},
 
 	{name: "flapping line", fits: hasWitness, take: (*fleet).flapLine, noFaults: true},
+	{name: "late packets", fits: hasWitness, take: (*fleet).delayPackets, noFaults: true},
+	{name: "staggered connections", fits: both(hasWitness, hasDisks), take: (*fleet).rebootWithLostSYN, noFaults: true},
 	{name: "register deleted", fits: hasWitness, take: (*fleet).deleteRegister, noFaults: true},
 	{name: "read-only credentials", fits: both(hasWitness, hasDisks), take: (*fleet).denyWrites, noFaults: true},
 	{name: "old disk starts first", fits: both(hasWitness, hasDisks), take: (*fleet).startOldDisk, noFaults: true},

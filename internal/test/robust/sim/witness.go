@@ -34,8 +34,13 @@ const (
 	answerLost               // the call is executed, and its response is lost
 	executedLate             // the call fails, and is executed later
 	hangs
+	requestLate // the request arrives up to latenessMax late, even if its caller has given up
+	answerLate  // the call is executed, and its response arrives up to latenessMax late
 	callOutcomeCount
 )
+
+// latenessMax is how long after the end of an outage TCP may deliver a packet.
+const latenessMax = 15 * time.Second
 
 const (
 	outageEvery  = 25 * time.Second
@@ -93,16 +98,50 @@ func (r *register) drawOutcome() (wait time.Duration, f callOutcome) {
 	return wait, f
 }
 
+// drawLateness returns how late a packet is. Half of the packets arrive within the shortest timeout.
+func (r *register) drawLateness() time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return upTo(r.mu.rng, pick(r.mu.rng, time.Second, latenessMax))
+}
+
+// awaitPacket waits for a packet that needs d, or until the caller gives up.
+func awaitPacket(ctx context.Context, d time.Duration) error {
+	if d > 0 {
+		pause(ctx, d)
+		return ctx.Err()
+	}
+	return nil
+}
+
+// awaitWrite is awaitPacket for the request of a Swap. If the caller gives up, the write still arrives,
+// because a closed socket keeps sending its data.
+func (r *register) awaitWrite(ctx context.Context, d time.Duration, version string, value []byte) error {
+	arrival := time.Now().Add(d)
+	err := awaitPacket(ctx, d)
+	if err != nil {
+		time.AfterFunc(time.Until(arrival), func() { r.compareAndSwap(version, value) })
+	}
+	return err
+}
+
 func (r *register) Load(ctx context.Context) ([]byte, string, error) {
 	wait, f := r.drawOutcome()
 	time.Sleep(wait / 2)
+	if f == requestLate {
+		if err := awaitPacket(ctx, r.drawLateness()); err != nil {
+			return nil, "", err
+		}
+	}
 	r.mu.Lock()
 	value, version := r.mu.value, strconv.Itoa(r.mu.writes)
 	r.mu.Unlock()
 	time.Sleep(wait / 2)
 	switch f {
-	case answered:
+	case answered, requestLate:
 		return value, version, nil
+	case answerLate:
+		return value, version, awaitPacket(ctx, r.drawLateness())
 	case hangs:
 		<-ctx.Done()
 		return nil, "", ctx.Err()
@@ -126,9 +165,18 @@ func (r *register) Swap(ctx context.Context, version string, value []byte) error
 		<-ctx.Done()
 		time.AfterFunc(wait, func() { r.compareAndSwap(version, value) })
 		return ctx.Err()
+	case requestLate:
+		if err := r.awaitWrite(ctx, r.drawLateness(), version, value); err != nil {
+			return err
+		}
 	}
 	done := r.compareAndSwap(version, value)
 	time.Sleep(wait / 2)
+	if f == answerLate {
+		if err := awaitPacket(ctx, r.drawLateness()); err != nil {
+			return err
+		}
+	}
 	if !done {
 		return errChanged
 	}
