@@ -386,9 +386,16 @@ func TestCopySendsStatusBeforeSourceEnds(t *testing.T) {
 	p := site{next: func(w http.ResponseWriter, _ *http.Request) { io.Copy(w, output) }}.start(t, openNode(t).Client, orders)
 	p.lead(t, p.server.URL)
 	text := strings.Repeat("x", 2*sniffBytes)
-	go io.WriteString(command, text)
+	written, wrote := newSignal()
+	go func() {
+		defer wrote()
+		io.WriteString(command, text)
+	}()
 	client := http.Client{Transport: p.newTransport(t, 1), Timeout: time.Minute}
 	resp, err := client.Post(p.server.URL, "", nil)
+	if err == nil {
+		await(t, written, "the handler to read its source")
+	}
 	command.Close()
 	wantPrefix(t, describeOutcome(resp, err), "200 whole "+text)
 }
