@@ -147,6 +147,21 @@ func TestOverdueWriteFailsAndKeepsStatus(t *testing.T) {
 	}
 }
 
+// A handler that aborts after an overdue write leaves a cut response, even if middleware recovers its panic.
+func TestAbortAfterOverdueWriteIsCutBehindRecovery(t *testing.T) {
+	for _, versions := range []string{"1/1", "2/2"} {
+		t.Run(versions, func(t *testing.T) {
+			site{around: recoverPanics, next: afterTerm(func(w http.ResponseWriter) {
+				io.WriteString(w, "row 1,")
+				time.Sleep(2 * writeGracePeriod)
+				if _, err := io.WriteString(w, "row 2"); err != nil {
+					panic(http.ErrAbortHandler)
+				}
+			})}.wantInHandover(t, versions, "POST", "200 cut row 1,")
+		})
+	}
+}
+
 // The client gets the status even if the grace period ends in the middle of a write that only fills
 // the server's buffer.
 func TestWriteAtEndOfGracePeriodKeepsStatus(t *testing.T) {
@@ -409,5 +424,30 @@ func TestOverdueGetGetsNoStatus(t *testing.T) {
 			io.WriteString(w, "row 2")
 		})}.startHandover(t, "1/1")
 		wantPrefix(t, describeOutcome(p.send("GET", "leader", nil)), "no status")
+	})
+}
+
+// If a standby is elected while a request waits there, middleware can still read the body that next has left.
+func TestBodyStaysReadableAfterStandbyServesIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var body io.Reader
+		p := site{
+			next: func(_ http.ResponseWriter, r *http.Request) { body = r.Body },
+			around: func(h http.Handler) http.Handler {
+				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					h.ServeHTTP(w, r)
+					io.Copy(w, body)
+				})
+			},
+		}.startPiped(t, openNode(t).Client, "2/2")
+		p.leader.stop()
+		<-p.leader.left
+		p.leader.leadership.Resign(t.Context())
+		outcome := make(chan string)
+		go func() { outcome <- describeOutcome(p.send("POST", "standby", strings.NewReader("order"))) }()
+		synctest.Wait()
+		p.bare.http.Close()
+		p.standby.lead(t, "bare:80") // a dead address, so that the standby cannot forward the request to itself
+		wantPrefix(t, <-outcome, "200 whole order")
 	})
 }
