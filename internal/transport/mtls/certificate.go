@@ -1,9 +1,11 @@
 package mtls
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,6 +23,8 @@ type ownCertificate struct {
 	staticNames    []string // the names in all of tls.Config.Certificates, unless both callbacks are set
 	hasCallbacks   bool     // the configuration has GetCertificate or GetClientCertificate
 
+	roots func() *x509.CertPool // the CAs that this node trusts now; may be nil
+
 	// presentsStatic says that some peer gets a certificate from tls.Config.Certificates. Even with both
 	// callbacks, crypto/tls serves one if the peer sends no server name, or if GetCertificate returns nil.
 	presentsStatic atomic.Bool
@@ -33,6 +37,7 @@ type ownCertificate struct {
 // the validity and the names of the certificate that it returned.
 type certificateRequest struct {
 	fetch    func() (*tls.Certificate, error)
+	leaf     *x509.Certificate
 	validity validity
 	names    []string
 }
@@ -63,7 +68,7 @@ func (o *ownCertificate) observe(conf *tls.Config) {
 	// would be too late, because the first may come with the next Raft election.
 	o.presentsStatic.Store(!hasBothCallbacks || conf.ServerName == "")
 	for i := range conf.Certificates {
-		o.staticValidity = earlierExpiry(o.staticValidity, validityOf(&conf.Certificates[i]))
+		o.staticValidity = earlierExpiry(o.staticValidity, o.validityOf(&conf.Certificates[i]))
 		if !hasBothCallbacks { // Otherwise the callbacks alone decide which wildcard the node accepts.
 			o.staticNames = append(o.staticNames, CertificateNames(leafOf(&conf.Certificates[i]))...)
 		}
@@ -82,9 +87,15 @@ func (o *ownCertificate) recordServerName(name string) {
 func (o *ownCertificate) fetchAndRecord(side int, get func() (*tls.Certificate, error)) (*tls.Certificate, error) {
 	c, err := get()
 	if err == nil && c != nil {
-		good, names := validityOf(c), CertificateNames(leafOf(c))
 		o.mu.Lock()
-		o.lastRequests[side] = certificateRequest{fetch: get, validity: good, names: names}
+		q := o.lastRequests[side]
+		o.mu.Unlock()
+		q.fetch = get
+		if leaf := leafOf(c); !leaf.Equal(q.leaf) { // saves each handshake a verification
+			q.leaf, q.validity, q.names = leaf, o.validityOf(c), CertificateNames(leaf)
+		}
+		o.mu.Lock()
+		o.lastRequests[side] = q
 		o.mu.Unlock()
 	}
 	return c, err
@@ -94,6 +105,7 @@ func (o *ownCertificate) fetchAndRecord(side int, get func() (*tls.Certificate, 
 func (o *ownCertificate) refresh() {
 	for side := range o.lastRequests {
 		o.mu.Lock()
+		o.lastRequests[side].leaf = nil // the CAs may have changed
 		q := o.lastRequests[side]
 		o.mu.Unlock()
 		if q.fetch != nil {
@@ -122,12 +134,30 @@ func earlierExpiry(a, b validity) validity {
 	return a
 }
 
-func validityOf(c *tls.Certificate) validity {
+// validityOf returns the validity of c, or of one of its CAs if that expires first. Of several
+// chains, the one that lasts longest counts.
+func (o *ownCertificate) validityOf(c *tls.Certificate) validity {
 	leaf := leafOf(c)
 	if leaf == nil {
 		return validity{} // a handshake will report what is wrong with the certificate
 	}
-	return validity{leaf.NotBefore, leaf.NotAfter}
+	var best validity
+	if presented, err := x509.ParseCertificates(bytes.Join(c.Certificate, nil)); err == nil && o.roots != nil {
+		chains, err := verifyChains(presented, o.roots(), nil, x509.ExtKeyUsageAny)
+		if invalid := new(x509.CertificateInvalidError); errors.As(err, invalid) && invalid.Reason == x509.Expired {
+			best = validity{invalid.Cert.NotBefore, invalid.Cert.NotAfter}
+		}
+		for _, chain := range chains {
+			var first validity
+			for _, link := range chain {
+				first = earlierExpiry(first, validity{link.NotBefore, link.NotAfter})
+			}
+			if first.notAfter.After(best.notAfter) {
+				best = first
+			}
+		}
+	}
+	return earlierExpiry(validity{leaf.NotBefore, leaf.NotAfter}, best)
 }
 
 // Validity returns the validity of the certificate by which this node proves its identity. It
