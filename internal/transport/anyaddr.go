@@ -14,8 +14,9 @@ const otherAddrsDelay = 500 * time.Millisecond
 
 // callAnyAddr is CallAddr for a request that changes nothing, and that any node behind a DNS name
 // may respond to. A dial skips dead addresses, but the kernel accepts connections for a frozen
-// process. So if the response is late, callAnyAddr also asks the name's other addresses, all at once
-// because several may be frozen. It returns the first response, or else the error of the first call.
+// process. So if the response is late, or the node refuses, callAnyAddr also asks the name's other
+// addresses, all at once because several may be frozen.
+// It returns the first response, or else the error of the first call.
 func (t *Transport) callAnyAddr(
 	ctx context.Context, addr string, k wire.Kind, payload []byte,
 ) (PeerInfo, []byte, error) {
@@ -27,9 +28,11 @@ func (t *Transport) callAnyAddr(
 		peer      PeerInfo
 		response  []byte
 	}
+	failed := make(chan struct{})
 	callOthers := func(connected net.Addr) {
 		select {
 		case <-time.After(otherAddrsDelay):
+		case <-failed:
 		case <-ctx.Done():
 			return
 		}
@@ -51,6 +54,11 @@ func (t *Transport) callAnyAddr(
 		return conn, err
 	}
 	peer, response, err := t.callAddrWith(ctx, dial, addr, k, payload)
+	if err != nil {
+		close(failed)
+		defer time.AfterFunc(otherAddrsDelay, cancel).Stop()
+		wg.Wait()
+	}
 	cancel()
 	wg.Wait()
 	if other.responded {
