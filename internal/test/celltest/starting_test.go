@@ -86,7 +86,7 @@ func TestStatusNamesNodeWithOtherCredentials(t *testing.T) {
 					status := node.Status()
 					found := health.Evaluate([]chubby.Probed{{Status: status}}, health.View{Now: time.Now()}).Findings[0]
 					for _, said := range []string{status.Waits, found.Text + "; " + found.Cure} {
-						if !strings.Contains(said, " at "+addr+";") || !strings.Contains(said, c.cure) ||
+						if !strings.Contains(said, " at "+addr+";") || !strings.Contains(fault.WithCondition(said), fault.WithCondition(c.cure)) ||
 							strings.Contains(said, "nobody answers at "+addr) ||
 							strings.Contains(said, "nobody answers at c:1;") != c.absent {
 							t.Errorf("%s says %q; want %s with the advice %q", status.ID, said, addr, c.cure)
