@@ -17,45 +17,35 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
-// securityFromSecret makes the node its own leaf certificate, under a CA that all holders of the
-// secret can derive. Every process that has the secret is trusted as a member.
-func securityFromSecret(secret []byte, id string) (*Security, error) {
-	if len(secret) < minSecretBytes {
-		return nil, fmt.Errorf("%w: Secret has %d bytes; use at least %d random ones",
-			fault.ErrBadOptions, len(secret), minSecretBytes)
-	}
-	seed, err := hkdf.Key(sha256.New, secret, nil, "chubby cell authority 1", ed25519.SeedSize)
+// securityFromSecrets makes the node its own leaf certificate, under a CA that all holders of the
+// secret can derive. Every process that has the secret is trusted as a member. With a second secret,
+// the node connects to every process that has either.
+func securityFromSecrets(secret, second []byte, id string) (*Security, error) {
+	root, err := deriveAuthority(secret)
 	if err != nil {
-		return nil, fmt.Errorf("deriving the cell's authority: %w", err)
+		return nil, err
 	}
-	authority := ed25519.NewKeyFromSeed(seed)
-	// A secret does not expire and clocks may be wrong, so this release ignores the clock. Earlier
-	// releases check it, so the validity is very long.
-	template := &x509.Certificate{
-		SerialNumber:          big.NewInt(1),
-		Subject:               pkix.Name{CommonName: "chubby cell"},
-		NotBefore:             time.Date(1990, 1, 1, 0, 0, 0, 0, time.UTC),
-		NotAfter:              time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC),
-		IsCA:                  true,
-		BasicConstraintsValid: true,
-		KeyUsage:              x509.KeyUsageCertSign,
+	pool := x509.NewCertPool()
+	pool.AddCert(root.cert)
+	issuer := root
+	if len(second) > 0 {
+		other, err := deriveAuthority(second)
+		if err != nil {
+			return nil, err
+		}
+		pool.AddCert(other.cert)
+		issuer, err = newIntermediate(root, other)
+		if err != nil {
+			return nil, fmt.Errorf("making the node's intermediate CA: %w", err)
+		}
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, authority.Public(), authority)
-	if err != nil {
-		return nil, fmt.Errorf("making the cell's authority: %w", err)
-	}
-	root, err := x509.ParseCertificate(der)
-	if err != nil {
-		return nil, fmt.Errorf("making the cell's authority: %w", err)
-	}
-	leaf, err := newLeafCertificate(root, authority, id)
+	leaf, err := newLeafCertificate(issuer.cert, issuer.key, id)
 	if err != nil {
 		return nil, fmt.Errorf("making the node's certificate: %w", err)
 	}
-	pool := x509.NewCertPool()
-	pool.AddCert(root)
+	leaf.Certificate = append(leaf.Certificate, issuer.chain...)
 	// Verify at a fixed time, because a machine without a hardware clock starts in 1970.
-	valid := func() time.Time { return root.NotBefore.AddDate(1, 0, 0) }
+	valid := func() time.Time { return root.cert.NotBefore.AddDate(1, 0, 0) }
 	s := newMutualTLS(&tls.Config{
 		Certificates: []tls.Certificate{leaf},
 		RootCAs:      pool,
@@ -63,7 +53,76 @@ func securityFromSecret(secret []byte, id string) (*Security, error) {
 		Time:         valid,
 	}, nil)
 	s.fromSecret = true
+	if len(second) > 0 {
+		// No tickets: one that a client earned with the old secret would outlive that secret.
+		return s, nil
+	}
 	return s, s.enableResumption(secret, id)
+}
+
+// authority is a CA that can sign certificates.
+type authority struct {
+	cert  *x509.Certificate
+	key   ed25519.PrivateKey
+	chain [][]byte // what a leaf of this CA presents after itself
+}
+
+// deriveAuthority returns the root CA of a secret.
+func deriveAuthority(secret []byte) (authority, error) {
+	if len(secret) < minSecretBytes {
+		return authority{}, fmt.Errorf("%w: Secret has %d bytes; use at least %d random ones",
+			fault.ErrBadOptions, len(secret), minSecretBytes)
+	}
+	seed, err := hkdf.Key(sha256.New, secret, nil, "chubby cell authority 1", ed25519.SeedSize)
+	if err != nil {
+		return authority{}, fmt.Errorf("deriving the cell's authority: %w", err)
+	}
+	root := authority{cert: authorityTemplate("chubby cell"), key: ed25519.NewKeyFromSeed(seed)}
+	root.cert, err = root.sign(root.cert, root.key)
+	if err != nil {
+		return authority{}, fmt.Errorf("making the cell's authority: %w", err)
+	}
+	return root, nil
+}
+
+// newIntermediate returns a CA that each root has signed, so that a peer finds a chain to the root
+// that it knows. The key is random and stays in this process. One root must not sign the other,
+// because that public certificate would keep the old secret valid for ever.
+func newIntermediate(roots ...authority) (ca authority, err error) {
+	_, ca.key, err = ed25519.GenerateKey(rand.Reader)
+	if err != nil {
+		return authority{}, err
+	}
+	for _, root := range roots {
+		ca.cert, err = root.sign(authorityTemplate("chubby process"), ca.key)
+		if err != nil {
+			return authority{}, err
+		}
+		ca.chain = append(ca.chain, ca.cert.Raw)
+	}
+	return ca, nil
+}
+
+func (a authority) sign(template *x509.Certificate, subject ed25519.PrivateKey) (*x509.Certificate, error) {
+	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, subject.Public(), a.key)
+	if err != nil {
+		return nil, err
+	}
+	return x509.ParseCertificate(der)
+}
+
+func authorityTemplate(name string) *x509.Certificate {
+	// A secret does not expire and clocks may be wrong, so this release ignores the clock. Earlier
+	// releases check it, so the validity is very long.
+	return &x509.Certificate{
+		SerialNumber:          big.NewInt(1),
+		Subject:               pkix.Name{CommonName: name},
+		NotBefore:             time.Date(1990, 1, 1, 0, 0, 0, 0, time.UTC),
+		NotAfter:              time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC),
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageCertSign,
+	}
 }
 
 func newLeafCertificate(root *x509.Certificate, authority ed25519.PrivateKey, id string) (tls.Certificate, error) {
