@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"errors"
 	"net"
 	"sync"
 	"time"
@@ -12,11 +13,16 @@ import (
 // otherAddrsDelay is how long callAnyAddr waits for a node that has accepted the connection.
 const otherAddrsDelay = 500 * time.Millisecond
 
+// refusalWait is how long callAnyAddr waits for the other addresses after a refusal, in addition to
+// the time that the refusal took, which allows for distant nodes. The wait has a bound so that a caller
+// with the wrong secret learns of it soon, also beside a frozen node.
+const refusalWait = time.Second
+
 // callAnyAddr is CallAddr for a request that changes nothing, and that any node behind a DNS name
 // may respond to. A dial skips dead addresses, but the kernel accepts connections for a frozen
 // process. So if the response is late, or the node refuses, callAnyAddr also asks the name's other
-// addresses, all at once because several may be frozen.
-// It returns the first response, or else the error of the first call.
+// addresses, all at once because several may be frozen. It returns the first response, or else the
+// error of the first call.
 func (t *Transport) callAnyAddr(
 	ctx context.Context, addr string, k wire.Kind, payload []byte,
 ) (PeerInfo, []byte, error) {
@@ -53,10 +59,11 @@ func (t *Transport) callAnyAddr(
 		}
 		return conn, err
 	}
+	began := time.Now()
 	peer, response, err := t.callAddrWith(ctx, dial, addr, k, payload)
-	if err != nil {
+	if errors.Is(err, ErrNotSent) && !errors.Is(err, ErrNoHandler) { // The caller retries at a node that starts.
 		close(failed)
-		defer time.AfterFunc(otherAddrsDelay, cancel).Stop()
+		defer time.AfterFunc(refusalWait+time.Since(began), cancel).Stop()
 		wg.Wait()
 	}
 	cancel()
