@@ -85,11 +85,15 @@ func TestStatusNamesNodeWithOtherCredentials(t *testing.T) {
 				for addr, node := range byOtherAddr {
 					status := node.Status()
 					found := health.Evaluate([]chubby.Probed{{Status: status}}, health.View{Now: time.Now()}).Findings[0]
-					for _, said := range []string{status.Waits, found.Text + "; " + found.Cure} {
-						if !strings.Contains(said, " at "+addr+";") || !strings.Contains(fault.WithCondition(said), fault.WithCondition(c.cure)) ||
+					shown := found.Text + "; " + found.Cure
+					if strings.Contains(shown, "restart the nodes that you change") {
+						t.Errorf("the advice for %s can wipe a cell without disks: %q", status.ID, shown)
+					}
+					for said, cure := range map[string]string{status.Waits: c.cure, shown: fault.WithCondition(c.cure)} {
+						if !strings.Contains(said, " at "+addr+";") || !strings.Contains(said, cure) ||
 							strings.Contains(said, "nobody answers at "+addr) ||
 							strings.Contains(said, "nobody answers at c:1;") != c.absent {
-							t.Errorf("%s says %q; want %s with the advice %q", status.ID, said, addr, c.cure)
+							t.Errorf("%s says %q; want %s with the advice %q", status.ID, said, addr, cure)
 						}
 					}
 				}
