@@ -47,7 +47,7 @@ func wantHiddenSecret(t *testing.T, value any) {
 func TestPrintingShowsNoSecret(t *testing.T) {
 	var values []any
 	synctest.Test(t, func(t *testing.T) {
-		cell := chubbytest.NewCell(t, 1, func(o *chubby.Options) { o.Secret = printedSecret })
+		cell := chubbytest.NewCell(t, 1, func(o *chubby.Options) { o.Secret, o.SecondSecret = printedSecret, printedSecret })
 		node, ctx := cell.Leader(), t.Context()
 		check := func(value any, err error) {
 			t.Helper()
@@ -59,7 +59,9 @@ func TestPrintingShowsNoSecret(t *testing.T) {
 		check(node, nil)
 		check(node.Status(), nil)
 		check(node.Overview(ctx, ""))
-		remote := cell.DialWith(func(o *chubby.DialOptions) { o.Secret, o.CacheBytes = printedSecret, 1<<20 })
+		remote := cell.DialWith(func(o *chubby.DialOptions) {
+			o.Secret, o.SecondSecret, o.CacheBytes = printedSecret, printedSecret, 1<<20
+		})
 		for i, c := range []*chubby.Client{node.Client, remote} {
 			path := fmt.Sprint("/", i)
 			check(c, nil)

@@ -129,8 +129,8 @@ func TestExpectDefaults(t *testing.T) {
 func TestOptionsHideTheSecret(t *testing.T) {
 	secret := []byte("correct horse battery staple, and more")
 	withKey := &tls.Config{Certificates: []tls.Certificate{{PrivateKey: secret}}}
-	node := chubby.Options{Cell: "orders", Secret: secret, TLS: withKey, Limits: chubby.Limits{Depth: 9}}
-	client := chubby.DialOptions{Cell: "orders", Secret: secret, TLS: withKey}
+	node := chubby.Options{Cell: "orders", Secret: secret, SecondSecret: secret, TLS: withKey, Limits: chubby.Limits{Depth: 9}}
+	client := chubby.DialOptions{Cell: "orders", Secret: secret, SecondSecret: secret, TLS: withKey}
 	forms := []string{"horse", fmt.Sprintf("%x", secret[:6]), "99 111 114", "0x63, 0x6f", base64.StdEncoding.EncodeToString(secret[:9])}
 
 	for _, options := range []any{node, &node, client, &client} {

@@ -108,6 +108,22 @@ func TestFlagOverridesEnvironmentOverridesFile(t *testing.T) {
 	wantSetting(t, shown, "config", old, "--config")
 }
 
+// A command reads the second secret from every source, and drops it if a higher source sets the first.
+func TestOverridingSecretDropsSecondSecret(t *testing.T) {
+	home, secret := bare(t), credential.NewSecret()
+	first := write(t, filepath.Join(home, ".config", "first"), credential.NewSecret())
+	second := write(t, filepath.Join(home, ".config", "second"), secret+"\r\n")
+	write(t, filepath.Join(home, ".config", "chubby.json"), `{"secret_file": "first", "second_secret_file": "second"}`)
+	wantSetting(t, settingsShown(t), "second-fingerprint", credential.Fingerprint([]byte(secret)), second)
+
+	t.Setenv("CHUBBY_SECRET_FILE", first)
+	wantSetting(t, settingsShown(t), "second-secret-file", "", "")
+	wantSetting(t, settingsShown(t, "--second-secret-file", second), "second-secret-file", second, "--second-secret-file")
+	t.Setenv("CHUBBY_SECOND_SECRET_FILE", second)
+	wantSetting(t, settingsShown(t), "second-secret-file", second, "CHUBBY_SECOND_SECRET_FILE")
+	wantSetting(t, settingsShown(t, "--secret-file", first), "second-secret-file", "", "")
+}
+
 // The chubby command-line tool rejects invalid arguments with a one-line error that helps the user
 // fix them.
 func TestInvalidUsageGivesOneLineError(t *testing.T) {
@@ -134,6 +150,8 @@ func TestInvalidUsageGivesOneLineError(t *testing.T) {
 		{2, "get /a --addrs localhost", "host:port"},
 		{2, "get /a --addrs fd00::1:8900", "[fd00::1]:8900"},
 		{2, "get /a --secret-file " + short, "chubby secret > " + short},
+		{2, "get /a --second-secret-file " + short, "only beside --secret-file"},
+		{2, "get /a --second-secret-file=", "is a shell variable unset?"},
 		{2, "get /a --cert x", "must be used together"},
 		{2, "get /a --config " + wrong, "the names are addrs"},
 		{2, "get /a --config " + yes, "true or false belongs"},
@@ -187,6 +205,7 @@ func TestWorldReadableSecretCausesWarning(t *testing.T) {
 	}
 	dir := bare(t)
 	secret := write(t, filepath.Join(dir, "secret"), credential.NewSecret())
+	private := write(t, filepath.Join(dir, "private"), credential.NewSecret())
 	// An unrelated file makes chubby serve refuse the directory, so no node starts.
 	write(t, filepath.Join(dir, "passwd"), "")
 	for _, c := range []struct {
@@ -196,7 +215,11 @@ func TestWorldReadableSecretCausesWarning(t *testing.T) {
 		if err := errors.Join(os.Chmod(filepath.Dir(dir), 0o755), os.Chmod(dir, c.dir), os.Chmod(secret, c.file)); err != nil {
 			t.Fatal(err)
 		}
-		for _, args := range [][]string{{"config", "--secret-file", secret}, {"serve", "--secret-file", secret, "--dir", dir}} {
+		for _, args := range [][]string{
+			{"config", "--secret-file", secret}, {"serve", "--secret-file", secret, "--dir", dir},
+			{"config", "--secret-file", private, "--second-secret-file", secret},
+			{"serve", "--secret-file", private, "--second-secret-file", secret, "--dir", dir},
+		} {
 			if _, _, errs := typed(t, "", args...); strings.Contains(errs, "chmod o= "+secret) != c.warns {
 				t.Errorf("chubby %s with %+v says %q", args[0], c, errs)
 			}

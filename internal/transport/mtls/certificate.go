@@ -23,7 +23,9 @@ type ownCertificate struct {
 	staticNames    []string // the names in all of tls.Config.Certificates, unless both callbacks are set
 	hasCallbacks   bool     // the configuration has GetCertificate or GetClientCertificate
 
-	roots func() *x509.CertPool // the CAs that this node trusts now; may be nil
+	// roots return the CAs that this node trusts now for servers (index 0) and for clients (index 1).
+	// Members trust the same CAs, so peers verify this node's certificates with these too.
+	roots [2]func() *x509.CertPool
 
 	// presentsStatic says that some peer gets a certificate from tls.Config.Certificates. Even with both
 	// callbacks, crypto/tls serves one if the peer sends no server name, or if GetCertificate returns nil.
@@ -68,7 +70,9 @@ func (o *ownCertificate) observe(conf *tls.Config) {
 	// would be too late, because the first may come with the next Raft election.
 	o.presentsStatic.Store(!hasBothCallbacks || conf.ServerName == "")
 	for i := range conf.Certificates {
-		o.staticValidity = earlierExpiry(o.staticValidity, o.validityOf(&conf.Certificates[i]))
+		for _, roots := range o.roots {
+			o.staticValidity = earlierExpiry(o.staticValidity, validityOf(&conf.Certificates[i], roots()))
+		}
 		if !hasBothCallbacks { // Otherwise the callbacks alone decide which wildcard the node accepts.
 			o.staticNames = append(o.staticNames, CertificateNames(leafOf(&conf.Certificates[i]))...)
 		}
@@ -91,8 +95,8 @@ func (o *ownCertificate) fetchAndRecord(side int, get func() (*tls.Certificate, 
 		q := o.lastRequests[side]
 		o.mu.Unlock()
 		q.fetch = get
-		if leaf := leafOf(c); !leaf.Equal(q.leaf) { // saves each handshake a verification
-			q.leaf, q.validity, q.names = leaf, o.validityOf(c), CertificateNames(leaf)
+		if leaf := leafOf(c); q.leaf == nil || !leaf.Equal(q.leaf) { // saves each handshake a verification
+			q.leaf, q.validity, q.names = leaf, validityOf(c, o.roots[side]()), CertificateNames(leaf)
 		}
 		o.mu.Lock()
 		o.lastRequests[side] = q
@@ -135,34 +139,33 @@ func earlierExpiry(a, b validity) validity {
 }
 
 // validityOf returns the validity of c, or of one of its CAs if that expires first. Of several
-// chains, the one that lasts longest counts.
-func (o *ownCertificate) validityOf(c *tls.Certificate) validity {
+// chains, the one that lasts longest counts, because a peer needs only one.
+func validityOf(c *tls.Certificate, roots *x509.CertPool) validity {
 	leaf := leafOf(c)
 	if leaf == nil {
 		return validity{} // a handshake will report what is wrong with the certificate
 	}
+	presented, _ := x509.ParseCertificates(bytes.Join(c.Certificate, nil)) // without a chain, the leaf counts
+	chains, err := verifyChains(presented, roots, nil, x509.ExtKeyUsageAny)
 	var best validity
-	if presented, err := x509.ParseCertificates(bytes.Join(c.Certificate, nil)); err == nil && o.roots != nil {
-		chains, err := verifyChains(presented, o.roots(), nil, x509.ExtKeyUsageAny)
-		if invalid := new(x509.CertificateInvalidError); errors.As(err, invalid) && invalid.Reason == x509.Expired {
-			best = validity{invalid.Cert.NotBefore, invalid.Cert.NotAfter}
+	if invalid := new(x509.CertificateInvalidError); errors.As(err, invalid) && invalid.Reason == x509.Expired {
+		best = validity{invalid.Cert.NotBefore, invalid.Cert.NotAfter}
+	}
+	for _, chain := range chains {
+		var first validity
+		for _, link := range chain {
+			first = earlierExpiry(first, validity{link.NotBefore, link.NotAfter})
 		}
-		for _, chain := range chains {
-			var first validity
-			for _, link := range chain {
-				first = earlierExpiry(first, validity{link.NotBefore, link.NotAfter})
-			}
-			if first.notAfter.After(best.notAfter) {
-				best = first
-			}
+		if first.notAfter.After(best.notAfter) {
+			best = first
 		}
 	}
 	return earlierExpiry(validity{leaf.NotBefore, leaf.NotAfter}, best)
 }
 
-// Validity returns the validity of the certificate by which this node proves its identity. It
-// returns zero times if s is nil, or if the node has no certificate that expires or has not been
-// asked for one yet.
+// Validity returns the validity of the certificate by which this node proves its identity, or of its
+// CA if that expires first. It returns zero times if s is nil, or if the node has no certificate that
+// expires or has not been asked for one yet.
 func (s *Security) Validity() (from, ends time.Time) {
 	if s == nil {
 		return from, ends

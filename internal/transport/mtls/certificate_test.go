@@ -23,7 +23,8 @@ func TestNodeReportsExpiryOfCurrentCertificate(t *testing.T) {
 		}
 	}
 
-	fixed := &ownCertificate{}
+	noRoots := [2]func() *x509.CertPool{x509.NewCertPool, x509.NewCertPool}
+	fixed := &ownCertificate{roots: noRoots}
 	fixed.observe(&tls.Config{Certificates: []tls.Certificate{until(9), until(5)}})
 	want(fixed, "the first of two ends", at(5))
 	want(&ownCertificate{}, "there is none", time.Time{})
@@ -35,7 +36,7 @@ func TestNodeReportsExpiryOfCurrentCertificate(t *testing.T) {
 		GetCertificate:       func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &given, fault },
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &given, fault },
 	}
-	o := &ownCertificate{}
+	o := &ownCertificate{roots: noRoots}
 	o.observe(conf)
 	want(o, "nobody has asked", time.Time{})
 	o.refresh()

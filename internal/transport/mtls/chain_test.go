@@ -10,8 +10,11 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/chubbygo/chubby/internal/test/testca"
 )
 
+// A node reports the first expiry in its best chain, and verifies that chain only for a new leaf.
 func TestValidityCoversTheChain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
@@ -48,7 +51,8 @@ func TestValidityCoversTheChain(t *testing.T) {
 			for _, root := range c.roots {
 				pool.AddCertWithConstraint(root, func(list) error { verifications++; return nil })
 			}
-			o := &ownCertificate{roots: func() *x509.CertPool { return pool }}
+			o := new(ownCertificate)
+			o.roots[0] = func() *x509.CertPool { return pool }
 			get := func() (*tls.Certificate, error) {
 				return &tls.Certificate{Certificate: [][]byte{c.leaf.Raw}, Leaf: c.leaf}, nil
 			}
@@ -64,6 +68,24 @@ func TestValidityCoversTheChain(t *testing.T) {
 			})
 			if verifications > 0 {
 				t.Errorf("%s: a handshake verified the same certificate again", c.name)
+			}
+		}
+	})
+}
+
+// A node reports the expiry of an intermediate CA, before and after that time, in either pool.
+func TestValidityCoversIntermediateCA(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		now, root, unrelated := time.Now(), testca.New(t), testca.New(t).Issue(t).RootCAs
+		for _, want := range []time.Time{now.Add(time.Hour), now.Add(-time.Hour)} {
+			issuer := root.WithDates(now.AddDate(-1, 0, 0), want).Intermediate(t)
+			server := issuer.WithDates(now, now.AddDate(1, 0, 0)).Issue(t, "n1")
+			client := server.Clone()
+			server.ClientCAs, client.RootCAs, client.ClientCAs = unrelated, unrelated, server.RootCAs
+			for pool, conf := range map[string]*tls.Config{"RootCAs": server, "ClientCAs": client} {
+				if _, got := mustSecurity(t, conf, nil, "n1").Validity(); !got.Equal(want) {
+					t.Errorf("%s: got %v, want %v", pool, got, want)
+				}
 			}
 		}
 	})

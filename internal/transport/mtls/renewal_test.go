@@ -33,7 +33,7 @@ func newRenewalFiles(t *testing.T, id string, ca *testca.CA, first *tls.Config) 
 	var err error
 	f.conf, err = credential.TLS(f.cert, f.cert, f.ca, func(err error) { f.warnings = append(f.warnings, err) })
 	if err == nil {
-		_, err = New(f.conf, nil, nil, id, slog.New(slog.DiscardHandler))
+		_, err = New(f.conf, Secrets{}, id, slog.New(slog.DiscardHandler))
 	}
 	if err != nil {
 		t.Fatal(err)

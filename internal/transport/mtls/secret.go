@@ -17,19 +17,22 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
+// Secrets are the secrets of a process. Second is empty unless the cell is changing its secret.
+type Secrets struct{ First, Second []byte }
+
 // securityFromSecrets makes the node its own leaf certificate, under a CA that all holders of the
 // secret can derive. Every process that has the secret is trusted as a member. With a second secret,
 // the node connects to every process that has either.
-func securityFromSecrets(secret, second []byte, id string) (*Security, error) {
-	root, err := deriveAuthority(secret)
+func securityFromSecrets(secrets Secrets, id string) (*Security, error) {
+	root, err := deriveAuthority(secrets.First)
 	if err != nil {
 		return nil, err
 	}
 	pool := x509.NewCertPool()
 	pool.AddCert(root.cert)
 	issuer := root
-	if len(second) > 0 {
-		other, err := deriveAuthority(second)
+	if len(secrets.Second) > 0 {
+		other, err := deriveAuthority(secrets.Second)
 		if err != nil {
 			return nil, err
 		}
@@ -39,11 +42,10 @@ func securityFromSecrets(secret, second []byte, id string) (*Security, error) {
 			return nil, fmt.Errorf("making the node's intermediate CA: %w", err)
 		}
 	}
-	leaf, err := newLeafCertificate(issuer.cert, issuer.key, id)
+	leaf, err := newLeafCertificate(issuer, id)
 	if err != nil {
 		return nil, fmt.Errorf("making the node's certificate: %w", err)
 	}
-	leaf.Certificate = append(leaf.Certificate, issuer.chain...)
 	// Verify at a fixed time, because a machine without a hardware clock starts in 1970.
 	valid := func() time.Time { return root.cert.NotBefore.AddDate(1, 0, 0) }
 	s := newMutualTLS(&tls.Config{
@@ -53,11 +55,10 @@ func securityFromSecrets(secret, second []byte, id string) (*Security, error) {
 		Time:         valid,
 	}, nil)
 	s.fromSecret = true
-	if len(second) > 0 {
-		// No tickets: one that a client earned with the old secret would outlive that secret.
-		return s, nil
+	if len(secrets.Second) > 0 {
+		return s, nil // without session tickets; see step 3 in argument.go
 	}
-	return s, s.enableResumption(secret, id)
+	return s, s.enableResumption(secrets.First, id)
 }
 
 // authority is a CA that can sign certificates.
@@ -86,8 +87,7 @@ func deriveAuthority(secret []byte) (authority, error) {
 }
 
 // newIntermediate returns a CA that each root has signed, so that a peer finds a chain to the root
-// that it knows. The key is random and stays in this process. One root must not sign the other,
-// because that public certificate would keep the old secret valid for ever.
+// that it knows. Its key must be random; see step 2 in argument.go.
 func newIntermediate(roots ...authority) (ca authority, err error) {
 	_, ca.key, err = ed25519.GenerateKey(rand.Reader)
 	if err != nil {
@@ -125,7 +125,7 @@ func authorityTemplate(name string) *x509.Certificate {
 	}
 }
 
-func newLeafCertificate(root *x509.Certificate, authority ed25519.PrivateKey, id string) (tls.Certificate, error) {
+func newLeafCertificate(issuer authority, id string) (tls.Certificate, error) {
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		return tls.Certificate{}, err
@@ -138,17 +138,17 @@ func newLeafCertificate(root *x509.Certificate, authority ed25519.PrivateKey, id
 	template := &x509.Certificate{
 		SerialNumber: new(big.Int).SetBytes(serial),
 		Subject:      pkix.Name{CommonName: "chubby node"},
-		NotBefore:    root.NotBefore,
-		NotAfter:     root.NotAfter,
+		NotBefore:    issuer.cert.NotBefore,
+		NotAfter:     issuer.cert.NotAfter,
 		KeyUsage:     x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
 	if id != "" {
 		template.URIs = []*url.URL{{Scheme: nodeURIScheme, Opaque: hex.EncodeToString([]byte(id))}}
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, root, public, authority)
+	der, err := x509.CreateCertificate(rand.Reader, template, issuer.cert, public, issuer.key)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private}, nil
+	return tls.Certificate{Certificate: append([][]byte{der}, issuer.chain...), PrivateKey: private}, nil
 }

@@ -21,7 +21,7 @@ var testSecret = bytes.Repeat([]byte("0123456789abcdef"), 2)
 
 func mustSecurity(tb testing.TB, conf *tls.Config, secret []byte, id string) *Security {
 	tb.Helper()
-	s, err := New(conf, secret, nil, id, slog.New(slog.DiscardHandler))
+	s, err := New(conf, Secrets{First: secret}, id, slog.New(slog.DiscardHandler))
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -55,7 +55,7 @@ func TestNewSecurityFaults(t *testing.T) {
 			c.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return nil, nil }
 		}), nil, "GetConfigForClient"},
 	} {
-		_, err := New(c.conf, c.secret, nil, "n1", slog.New(slog.DiscardHandler))
+		_, err := New(c.conf, Secrets{First: c.secret}, "n1", slog.New(slog.DiscardHandler))
 		if c.want == "" && err != nil || c.want != "" && (!errors.Is(err, fault.ErrBadOptions) || !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s: got %v, want %q", c.name, err, c.want)
 		}
@@ -66,7 +66,7 @@ func TestNewSecurityFaults(t *testing.T) {
 // earlier releases make. It connects by a secret all the same: what verifies does not ask its
 // clock.
 func TestSecretNeedsNoClock(t *testing.T) {
-	s, err := New(nil, testSecret, nil, "n1", nil)
+	s, err := New(nil, Secrets{First: testSecret}, "n1", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
