@@ -25,6 +25,11 @@ apply() {
 	kubectl apply -f - <<<"$text"
 }
 
+# manual_block PAGE HEADING N prints the Nth block of commands after a heading, and fails if there is none.
+manual_block() {
+	sed -n "/^$2/,/^## /p" "docs/$1" | awk -v n="$3" '/^```/ {fences++; next} fences == 2 * n - 1' | grep ''
+}
+
 create_secret() { openssl rand -base64 32 | kubectl create secret generic "$1" --from-file=secret=/dev/stdin; }
 pods() { kubectl get pods --no-headers -o custom-columns=:.metadata.name; }
 machines() { kubectl get pods --no-headers -o custom-columns=:.spec.nodeName; }
