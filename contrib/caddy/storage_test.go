@@ -251,10 +251,11 @@ func TestCaddyfileOptionsAreParsed(t *testing.T) {
 		dir         /var/lib/caddy/cell
 		secret_file /etc/caddy/cell.secret
 		join        x:1 y:2
+		second_secret_file new.secret
 	}`)
 	want := Storage{
 		ID: "a", Peers: map[string]string{"a": "10.0.0.1:8900", "b": "10.0.0.2:8900"}, Listen: ":8900", Dir: "/var/lib/caddy/cell",
-		SecretFile: "/etc/caddy/cell.secret", Join: []string{"x:1", "y:2"},
+		SecretFile: "/etc/caddy/cell.secret", Join: []string{"x:1", "y:2"}, SecondSecretFile: "new.secret",
 	}
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("%+v, %v", got, err)
