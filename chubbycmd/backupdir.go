@@ -44,14 +44,15 @@ func backupPrefix(cell string) string {
 var backupSuffixPattern = regexp.MustCompile(`^\d{8}T\d{6}\.\d{3}Z\.chubby$`)
 
 // listBackups returns the paths of a cell's backups in dir, the newest first. It goes by the file
-// names. It leaves out names from the future, which would displace the backup just written.
+// names. It leaves out names from the future, which a wrong clock has made. They would count as the
+// newest, so --keep would delete each new backup in their place.
 func listBackups(dir, cell string) ([]string, error) {
 	files, err := os.ReadDir(dir)
 	var backups []string
-	latest := backupName(cell, time.Now())
+	nameNow := backupName(cell, time.Now())
 	for _, f := range slices.Backward(files) {
 		when, ok := strings.CutPrefix(f.Name(), backupPrefix(cell))
-		if ok && backupSuffixPattern.MatchString(when) && f.Type().IsRegular() && f.Name() <= latest {
+		if ok && backupSuffixPattern.MatchString(when) && f.Type().IsRegular() && f.Name() <= nameNow {
 			backups = append(backups, filepath.Join(dir, f.Name()))
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/chubbygo/chubby/internal/node/epoch"
@@ -111,4 +112,26 @@ func TestBackupKeepNamesEarlierEpochs(t *testing.T) {
 	if _, err := os.Stat(lost); err != nil {
 		t.Error(err)
 	}
+}
+
+// Backups that were named by a clock that was ahead stay, and displace neither the newest backups
+// nor the last backup of a lost cell.
+func TestBackupKeepIgnoresNamesFromFuture(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		now := int(time.Now().Unix() / 3600) // virtual time starts on a full hour
+		lost := storeBackup(t, dir, now-3, 1, 5)
+		storeBackup(t, dir, now-2, 2, 0)
+		want := []string{
+			lost,
+			storeBackup(t, dir, now-1, 2, 0), storeBackup(t, dir, now, 2, 0),
+			storeBackup(t, dir, now+1, 1, 0), storeBackup(t, dir, now+9000, 1, 0),
+		}
+		if err := deleteOldBackups(dir, "local", 2); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := filepath.Glob(filepath.Join(dir, "*")); err != nil || !slices.Equal(got, want) {
+			t.Errorf("got %v, %v; want %v", got, err, want)
+		}
+	})
 }
