@@ -76,7 +76,7 @@ func wantAgreed(t *testing.T, cell *chubbytest.Cell, mark uint64) {
 }
 
 const (
-	cureJoin    = "remove the directory and rejoin as a new member"
+	cureJoin    = "let the node rejoin as a new member"
 	cureRecover = "Recover the directory of the member that is right"
 )
 
