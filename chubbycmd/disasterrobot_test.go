@@ -6,14 +6,12 @@ package chubbycmd
 import (
 	"encoding/json"
 	"errors"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/contrib/witness"
 	"github.com/chubbygo/chubby/internal/frontend/health"
 )
 
@@ -30,10 +28,12 @@ const (
 // knows which disks and machines are lost, but not which writes are on which disk.
 type robot struct {
 	*world
-	runbook string
-	source  source
-	idle    int      // for how many rounds there was nothing to do
-	route   []string // the drastic steps that it took
+	runbook   string
+	disksPage string
+	copies    map[*machine]string // the directories that it has copied after a rollback
+	source    source
+	idle      int      // for how many rounds there was nothing to do
+	route     []string // the drastic steps that it took
 }
 
 func (r *robot) took(step string) {
@@ -45,6 +45,9 @@ func (r *robot) took(step string) {
 // work runs doctor and follows its first feasible advice, until the cell is healthy.
 func (r *robot) work() {
 	cells := max(r.checkGrants(), 1) // the disaster itself may have made a second cell
+	if r.stranded != nil {
+		r.recover([]string{"recover", r.stranded.opts.Dir})
+	}
 	for range 30 {
 		if r.checkGrants() > cells {
 			r.fault("the advice made a second cell")
@@ -53,6 +56,10 @@ func (r *robot) work() {
 		var report health.Report
 		r.must(json.Unmarshal([]byte(out), &report))
 		r.say("doctor: %s %s", report.State, report.Summary)
+		r.rollback.shown = r.rollback.shown || signOfRollback.MatchString(out)
+		if r.followRollbackSteps(out) {
+			continue
+		}
 		acted := false
 		for _, f := range report.Findings {
 			if !f.Advice && !acted {
@@ -106,6 +113,7 @@ func (r *robot) stopAll() {
 }
 
 // startEmpty deletes a machine's directory, unless the advice is to move it aside, and starts the node.
+// If the advice says so, it first makes the node's settings lead to the cell.
 func (r *robot) startEmpty(m *machine, advice string) {
 	r.say("starts %s with an empty directory", m.id)
 	if strings.Contains(advice, " aside") {
@@ -113,8 +121,23 @@ func (r *robot) startEmpty(m *machine, advice string) {
 	}
 	r.wipe(m)
 	m.full.Store(false)
+	if all := r.leaders(); len(all) > 0 && strings.Contains(advice, "a running member") && !r.leadsToMember(m) {
+		r.took("set Join")
+		m.opts.Peers, m.opts.Join = nil, []string{all[len(all)-1].addr()}
+	}
 	r.world.start(m)
 }
+
+// leadsToMember reports whether the Peers or Join of m has the address of a running member.
+func (r *robot) leadsToMember(m *machine) bool {
+	return slices.ContainsFunc(r.machines, func(other *machine) bool {
+		return other.node != nil && other.node.Status().CellID != "" &&
+			(m.opts.Peers[other.id] != "" || slices.Contains(m.opts.Join, other.addr()))
+	})
+}
+
+// giveUpDirectory also matches the advice to remove a directory, so that such advice does its harm.
+var giveUpDirectory = regexp.MustCompile(`(remove|delete) (the|its) directory|move (the|its) directory aside`)
 
 func hasQuorum(report health.Report) bool {
 	return report.State == health.Healthy || report.State == health.Degraded || report.State == health.Refusing
@@ -127,13 +150,14 @@ func (r *robot) readLogs(report health.Report) (acted bool) {
 		if m.exitErr == nil {
 			continue
 		}
-		condition, _, remove := strings.Cut(m.exitErr.Error(), "remove the directory")
+		parts := giveUpDirectory.Split(m.exitErr.Error(), 2)
+		condition, applies := parts[0], len(parts) == 2
 		if strings.Contains(condition, "if the cell works") || strings.Contains(condition, "have a quorum") {
-			remove = remove && hasQuorum(report)
+			applies = applies && hasQuorum(report)
 		}
-		if remove {
+		if applies {
 			r.took("follow the log")
-			r.startEmpty(m, "")
+			r.startEmpty(m, m.exitErr.Error())
 			acted = true
 		}
 	}
@@ -222,12 +246,9 @@ func (r *robot) follow(f health.Finding, report health.Report) (acted bool) {
 	case health.Witness:
 		if strings.Contains(f.Cure, "delete the register's value") {
 			r.took("delete the register")
-			r.stopAll() // a file, unlike other registers, is created only when it is opened
-			r.must(os.Remove(strings.TrimPrefix(r.witness, "file://")))
-			register, err := witness.Open(r.witness)
-			r.must(err)
+			r.stopAll()
+			r.emptyRegister()
 			for _, m := range r.machines {
-				m.opts.Witness = register
 				r.world.start(m)
 			}
 			return true

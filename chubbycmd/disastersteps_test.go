@@ -64,13 +64,25 @@ var endOfData = regexp.MustCompile(`term (\d+), entry (\d+), .* epoch (\d+); key
 // if no directory has the application's keys.
 func (r *robot) recoverNewest() bool {
 	r.stopAll()
-	var best *machine
+	dirs := map[*machine]string{}
+	for _, m := range r.machines {
+		dirs[m] = m.opts.Dir
+	}
+	best := r.findNewest(dirs)
+	if best == nil {
+		return r.restore(r.root + "/backup")
+	}
+	return r.recover([]string{"recover", best.opts.Dir})
+}
+
+// findNewest returns the machine with the newest of these directories, or nil if none has the keys.
+func (r *robot) findNewest(dirs map[*machine]string) (best *machine) {
 	var newest []int
 	for _, m := range r.machines {
-		if _, err := os.Stat(m.opts.Dir); err != nil {
+		if _, err := os.Stat(dirs[m]); err != nil {
 			continue
 		}
-		_, out, _ := r.run("recover", m.opts.Dir, "--dry-run")
+		_, out, _ := r.run("recover", dirs[m], "--dry-run")
 		found := endOfData.FindStringSubmatch(out)
 		if found == nil {
 			continue
@@ -80,10 +92,7 @@ func (r *robot) recoverNewest() bool {
 			best, newest = m, end
 		}
 	}
-	if best == nil {
-		return r.restore(r.root + "/backup")
-	}
-	return r.recover([]string{"recover", best.opts.Dir})
+	return best
 }
 
 // recover runs the command, follows its hints, and then the steps that it prints.
@@ -116,6 +125,10 @@ func (r *robot) recover(args []string) bool {
 			extra = append(extra, "--lose-writes")
 		case strings.Contains(errs, "needs no recovery"):
 			r.followNextSteps(m, errs)
+			return true
+		case strings.Contains(errs, "is in a newer epoch") && r.hasKeys(r.named(errs, `\S* is in a newer`)[0]):
+			r.join(m, r.named(errs, `\S* is in a newer`)[0], errs)
+			r.wait(5 * time.Second)
 			return true
 		case strings.Contains(errs, "stop all nodes"), strings.Contains(errs, "stop the node first"):
 			r.stopAll()
@@ -164,6 +177,7 @@ func (r *robot) restore(backup string) bool {
 // followNextSteps starts the first member of the new cell, and then the others with empty directories.
 func (r *robot) followNextSteps(first *machine, steps string) {
 	first.exitErr, first.hasData, first.oldEpoch, r.voters = nil, true, false, nil
+	first.rolledBack = false
 	r.stopAll()
 	r.world.start(first)
 	r.wait(5 * time.Second)
