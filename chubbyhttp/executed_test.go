@@ -20,7 +20,7 @@ var interruptedSeed = flag.Int("interrupted.seed", 0, "chooses the sample of the
 
 // newSample returns a function that is called once for each combination, and reports whether to run it.
 // It chooses one in small combinations, or one in large if there is time for more. Both must be
-// primes above 5, so that the sample meets every value of each dimension.
+// 1 or primes above 5, so that the sample meets every value of each dimension.
 func newSample(small, large int) func() bool {
 	n, stride := *interruptedSeed, small
 	if *interruptedAll {

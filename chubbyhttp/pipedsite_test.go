@@ -28,6 +28,8 @@ type pipedSite struct {
 
 	// wrapConn, if set, wraps the dialing end of each new connection to a host.
 	wrapConn func(host string, conn net.Conn) net.Conn
+	// copiesLikeTCP makes the serving end of each new connection a copyingConn.
+	copiesLikeTCP bool
 }
 
 // allVersions are the pairs of HTTP versions: first the client's, then that between the replicas.
@@ -70,6 +72,9 @@ func (p *pipedSite) dial(_ context.Context, _, address string) (net.Conn, error)
 	host := strings.TrimSuffix(address, ":80")
 	l := map[string]*pipedServer{"bare": p.bare, "leader": p.leader, "standby": p.standby}[host].listener
 	near, far := net.Pipe()
+	if p.copiesLikeTCP {
+		far = copyingConn{far}
+	}
 	select {
 	case l.conns <- far:
 	case <-l.closed:
@@ -136,6 +141,11 @@ func (l *pipeListener) Close() error {
 	return nil
 }
 
+// copyingConn has ReadFrom, so that net/http copies a response as it does over TCP.
+type copyingConn struct{ net.Conn }
+
+func (c copyingConn) ReadFrom(r io.Reader) (int64, error) { return io.Copy(c.Conn, r) }
+
 // droppedConn loses all data once dropped is set, like a connection that a firewall has forgotten.
 // It does not learn that the other end has closed it either.
 type droppedConn struct {
@@ -180,6 +190,14 @@ func recoverPanics(h http.Handler) http.Handler {
 				http.Error(w, "internal error", http.StatusInternalServerError)
 			}
 		}()
+		h.ServeHTTP(w, r)
+	})
+}
+
+// ignorePanics is middleware that recovers every panic, and adds nothing to the response.
+func ignorePanics(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		defer func() { _ = recover() }()
 		h.ServeHTTP(w, r)
 	})
 }
