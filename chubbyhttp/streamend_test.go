@@ -322,3 +322,26 @@ func flushAfterResponse(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 }
+
+// A late response to a request with an unread body says that its connection closes, so that the
+// client sends its next POST on another connection.
+func TestLateResponseAnnouncesClosedConnection(t *testing.T) {
+	respondLate := func(w http.ResponseWriter, r *http.Request) {
+		w.WriteHeader(http.StatusNoContent)
+		<-r.Context().Done()
+		time.Sleep(time.Millisecond)
+	}
+	for middleware, around := range streamMiddleware {
+		directHTTP1.run(t, middleware, site{next: respondLate, around: around}, func(t *testing.T, s routedSite) {
+			time.AfterFunc(time.Second, s.leader.stop)
+			resp, err := s.send("POST", "leader/", strings.NewReader("{}"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			resp.Body.Close()
+			if resp.StatusCode != http.StatusNoContent || !resp.Close {
+				t.Errorf("got %d with Close %v, want 204 with Close", resp.StatusCode, resp.Close)
+			}
+		})
+	}
+}
