@@ -23,7 +23,7 @@ var signOfRollback = regexp.MustCompile(`an older copy|has lost entries that had
 
 // rollbackFacts describes the disks that went back to an earlier copy from the same epoch.
 type rollbackFacts struct {
-	happened     bool
+	happened     bool   // a node has started with such a disk
 	shown        bool   // a node's error or a command's output has shown a rollback
 	reported     bool   // the person who reverted the machine has told the operator
 	spoiledEpoch uint64 // the epoch in which a fencing token went back; 0 if there is none
