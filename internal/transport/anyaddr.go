@@ -63,7 +63,8 @@ func (t *Transport) callAnyAddr(
 	peer, response, err := t.callAddrWith(ctx, dial, addr, k, payload)
 	if errors.Is(err, ErrNotSent) && !errors.Is(err, ErrNoHandler) { // The caller retries at a node that starts.
 		close(failed)
-		defer time.AfterFunc(refusalWait+time.Since(began), cancel).Stop()
+		giveUp := time.AfterFunc(refusalWait+time.Since(began), cancel)
+		defer giveUp.Stop()
 		wg.Wait()
 	}
 	cancel()
