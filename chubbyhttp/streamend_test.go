@@ -244,6 +244,8 @@ func (c *openStream) writeEvents(w http.ResponseWriter, r *http.Request, events 
 	case "notify":
 		gone = watchClose(w)
 	case "read":
+		// After "Expect: 100-continue", Go 1.27 sends no header while a read of the body is blocked.
+		w.(http.Flusher).Flush()
 		failed := make(chan struct{})
 		go func() { io.Copy(io.Discard, r.Body); close(failed) }()
 		done = failed
