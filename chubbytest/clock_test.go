@@ -1,6 +1,7 @@
 package chubbytest
 
 import (
+	"math"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -59,4 +60,28 @@ func TestClock(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A skewed clock keeps its rate for years, and its timers are neither early nor late.
+func TestSkewedClockNeverJumps(t *testing.T) {
+	for _, ppm := range []int64{-500_000, -10_000, -1, 0, 1, 10_000, 500_000} {
+		for _, hours := range []time.Duration{1, 6, 300, 100_000} {
+			synctest.Test(t, func(t *testing.T) {
+				c, start := newClock(), time.Now()
+				c.skew(ppm)
+				passed, want := hours*time.Hour, hours*time.Hour/1e6*time.Duration(1e6+ppm)
+				time.Sleep(passed)
+				if got := c.Mono(); got != want {
+					t.Fatalf("%d ppm: after %v the clock shows %v, want %v", ppm, passed, got, want)
+				}
+				stop := c.AfterFunc(math.MaxInt64, func() { t.Errorf("%d ppm: the longest timer has fired", ppm) })
+				defer stop()
+				fired := make(chan time.Duration)
+				c.AfterFunc(want, func() { fired <- time.Since(start) })
+				if got := <-fired; got != 2*passed {
+					t.Errorf("%d ppm: the timer fired after %v, want %v", ppm, got, 2*passed)
+				}
+			})
+		}
+	}
 }
