@@ -49,3 +49,42 @@ func TestNewCellRefused(t *testing.T) {
 		})
 	}
 }
+
+// Dial uses the name that the options give the cell, even while the first node is down.
+func TestDialUsesCellName(t *testing.T) {
+	for _, name := range []string{"orders", ""} {
+		synctest.Test(t, func(t *testing.T) {
+			cell := NewCell(t, 3, func(o *chubby.Options) { o.Cell = name })
+			waitForAllNodes(t, cell)
+			cell.Stop(0)
+			if _, err := cell.Dial().Set(t.Context(), "/k", nil); err != nil {
+				t.Errorf("cell %q: %v", name, err)
+			}
+		})
+	}
+}
+
+// Dial reaches the other nodes after a test has given the first node a wrong cell name.
+func TestDialIgnoresMisnamedNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		name := "test"
+		cell := NewCell(t, 3, func(o *chubby.Options) { o.Cell = name })
+		waitForAllNodes(t, cell)
+		name = "staging"
+		cell.Wipe(0, true)
+		cell.Restart(0)
+		defer cell.Stop(0)
+		if _, err := cell.Dial().Set(t.Context(), "/k", nil); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func waitForAllNodes(t *testing.T, cell *Cell) {
+	t.Helper()
+	for _, n := range cell.Nodes() {
+		if err := n.WaitReady(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
