@@ -42,3 +42,14 @@ func TestSecondSecretFile(t *testing.T) {
 		}
 	}
 }
+
+// If a setting has the secret instead of a file's name, the error names the setting and omits the secret.
+func TestSecretInPlaceOfItsFile(t *testing.T) {
+	secret := strings.Repeat("3f", 32)
+	for setting, s := range map[string]Storage{"secret_file": {SecretFile: secret}, "second_secret_file": {SecondSecretFile: secret}} {
+		_, _, err := s.openStorage(t.Context(), slog.New(slog.DiscardHandler))
+		if !errors.Is(err, os.ErrNotExist) || !strings.HasPrefix(err.Error(), setting) || strings.Contains(err.Error(), secret) {
+			t.Errorf("got %v, want ErrNotExist for %s, without the secret", err, setting)
+		}
+	}
+}
