@@ -30,6 +30,10 @@ func TestWrongPathIsShown(t *testing.T) {
 		"~/.config/chubby/production/orders-secret": "only a shell replaces",
 		"%d/orders-production-eu-central-1-secret":  "systemd fills in",
 		`"orders-production-eu-central-1.secret"`:   "leave the quotes out",
+		"secrets/production/CHUBBY_SECRET":          "",
+		"file:///run/secrets/chubby-secret":         "",
+		"$ORDERS_PRODUCTION_CHUBBY_SECRET_FILE":     "",
+		"chubby-secret # the same on all nodes":     "has a comment",
 		"chubby.secret # the same on all nodes":     "has a comment",
 	} {
 		t.Setenv("CHUBBY_SECRET_FILE", file)
@@ -54,8 +58,8 @@ func TestHiddenNameIsExplained(t *testing.T) {
 			_, reason := os.Stat(secret)
 			check := func(err error, setting string) {
 				t.Helper()
-				failed, ok := errors.AsType[*fs.PathError](err)
-				if !ok || !errors.Is(reason, failed.Err) || !strings.Contains(err.Error(), setting+": ") || !strings.Contains(err.Error(), advice) {
+				var failed *fs.PathError
+				if !errors.As(err, &failed) || !errors.Is(reason, failed.Err) || !strings.Contains(err.Error(), setting+": ") || !strings.Contains(err.Error(), advice) {
 					t.Fatalf("got %v, want %v, with advice about %s", err, errors.Unwrap(reason), setting)
 				}
 				CheckAbsent(t, []byte(err.Error()+failed.Path), secret)
