@@ -12,7 +12,7 @@ import (
 // callCost is what a call waits for, one after the other.
 type callCost struct{ roundTrips, flushes float64 }
 
-// A lone call takes exactly the round trips and flushes that docs/tuning.md lists.
+// A lone call takes exactly the round trips and flushes that docs/internals/mechanisms.md lists.
 func TestLoneCallsTakeTheDocumentedRoundTripsAndFlushes(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
