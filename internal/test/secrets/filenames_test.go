@@ -30,6 +30,7 @@ func TestWrongPathIsShown(t *testing.T) {
 		"~/.config/chubby/production/orders-secret": "only a shell replaces",
 		"%d/orders-production-eu-central-1-secret":  "systemd fills in",
 		`"orders-production-eu-central-1.secret"`:   "leave the quotes out",
+		`"Secrets/Production2/Orders/ChubbySecret"`: "leave the quotes out",
 		"secrets/production/CHUBBY_SECRET":          "",
 		"file:///run/secrets/chubby-secret":         "",
 		"$ORDERS_PRODUCTION_CHUBBY_SECRET_FILE":     "",
