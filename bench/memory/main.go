@@ -1,6 +1,6 @@
 //go:build linux
 
-// Memory measures the memory of replicas whose cell is full. It prints the figures of docs/tuning.md.
+// Memory measures the memory of replicas whose cell is full. It prints the figures of bench/README.md.
 //
 //	go run ./bench/memory            # pods of 128 MiB; -pod 512 and -pod 2048 select the other sizes
 //	go run ./bench/memory -growth    # 10,000 and 100,000 keys, without GOMEMLIMIT

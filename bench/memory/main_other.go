@@ -1,6 +1,6 @@
 //go:build !linux
 
-// Memory measures the memory of replicas whose cell is full. See docs/tuning.md.
+// Memory measures the memory of replicas whose cell is full. See bench/README.md.
 package main
 
 import "fmt"

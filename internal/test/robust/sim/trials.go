@@ -321,7 +321,7 @@ func (r *run) cutLine(f Fault) bool {
 	}
 	time.Sleep(2 * r.plan.Lease)
 	// Finding a relay takes ten heartbeats, and a third of the lease may have passed since the last
-	// KeepAlive; see docs/tuning.md.
+	// KeepAlive; see docs/internals/mechanisms.md.
 	if r.plan.Clocks != Wild && r.plan.Lease > max(r.plan.settle(), 15*r.plan.Heartbeat) && l.Context().Err() != nil {
 		r.fail("n%d and the cell leader n%d do not reach each other, and both reach others: a lock is lost: %v",
 			far, lead, context.Cause(l.Context()))
