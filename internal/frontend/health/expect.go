@@ -34,10 +34,14 @@ func (s *survey) findMissingReplicas() []Finding {
 	if s.inPods() {
 		list = "`kubectl get pods` shows which pods are pending or crashing"
 	}
+	start := "start "
+	if slices.ContainsFunc(s.members, member.hasJoinRisk) {
+		start = "fix the risk that chubby doctor reports for Join, and then start "
+	}
 	return []Finding{{
 		Kind: Missing,
 		Text: fmt.Sprintf("%d of %d expected replicas %s missing", missing, expected, verb),
-		Cure: "start " + countWithNoun(missing, "more replica", "more replicas") + ". " +
+		Cure: start + countWithNoun(missing, "more replica", "more replicas") + ". " +
 			"A new replica joins automatically; if none starts, " + list + ". " +
 			"If you scaled down on purpose, lower Expect (CHUBBY_EXPECT) on all replicas",
 	}}
