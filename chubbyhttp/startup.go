@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/protocol/rule"
 )
 
 // This file has the startup probe, readyz?startup=NAME. When it passes, Kubernetes stops an old pod,
@@ -91,6 +92,9 @@ func checkReadyPods(ctx context.Context, dns resolver, service string, seen chub
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	for _, addr := range seen.Join {
+		if rule.IsAddrFile(addr) {
+			return errors.New("the parameter startup needs a Join with only the names and ports of Services")
+		}
 		// Use the domain of Join. A short name without addresses is passed on to servers outside the
 		// cluster, which may fail instead of saying that the name does not exist.
 		host, _, _ := net.SplitHostPort(addr)

@@ -22,6 +22,10 @@ func lookupFuncOf(n network) dns.LookupFunc {
 	return nil
 }
 
+// ReadsAddrFiles reports whether file:/PATH is an address file on a network, where nil means TCP. A
+// network that looks up names itself gets that text as an address.
+func ReadsAddrFiles(n network) bool { return n == nil || lookupFuncOf(n) != nil }
+
 // Resolve returns the addresses that addr stands for now; see [dns.Resolver.Resolve].
 func (t *Transport) Resolve(ctx context.Context, addr string) ([]string, error) {
 	var listen net.Addr

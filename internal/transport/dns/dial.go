@@ -14,6 +14,9 @@ type DialFunc = func(ctx context.Context, addr string) (net.Conn, error)
 
 // Dial looks up the name in addr, and connects with dial.
 func (n *Resolver) Dial(ctx context.Context, addr string, dial DialFunc) (net.Conn, error) {
+	if n.isFile(addr) {
+		return n.dialFile(ctx, addr, dial)
+	}
 	host, port, ok := n.splitHostName(addr)
 	if !ok {
 		return dial(ctx, addr)
@@ -33,6 +36,10 @@ func (n *Resolver) Dial(ctx context.Context, addr string, dial DialFunc) (net.Co
 // OtherAddrs returns up to MaxDialAddrs addresses of the name in addr, without the machine at which
 // Dial has connected. It returns nil if addr has no name, or if the lookup fails.
 func (n *Resolver) OtherAddrs(ctx context.Context, addr string, connected net.Addr) []string {
+	if n.isFile(addr) {
+		targets, _ := n.pickTargets(ctx, addr)
+		return slices.DeleteFunc(targets, func(a string) bool { return a == connected.String() })
+	}
 	host, port, ok := n.splitHostName(addr)
 	if !ok {
 		return nil

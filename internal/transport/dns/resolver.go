@@ -3,7 +3,7 @@
 // Dialling a member by name can be slow. The first name server may be down, which costs 5 s on most
 // systems, and the first address of a name may belong to a machine that is gone. So a lookup has
 // its own timeout, continues when its caller gives up, and serves the next attempt. The addresses
-// of a name are then dialled concurrently.
+// of a name are then dialled concurrently. An address file can take the place of a name.
 package dns
 
 import (
@@ -47,6 +47,7 @@ type Resolver struct {
 	lookupHost LookupFunc
 	errClosed  error
 	dialCount  atomic.Uint32 // number of dials by name so far; see rotateAddrs
+	reads      sync.Map      // the address files that are being read; see lookupFile
 
 	mu      sync.Mutex
 	lookups map[string]*lookup // running and recently finished lookups, by host
@@ -66,7 +67,7 @@ type lookup struct {
 	err        error
 }
 
-// lookupIPs returns the IP addresses of a host.
+// lookupIPs returns the IP addresses of a host, or the targets of an address file.
 func (n *Resolver) lookupIPs(ctx context.Context, host string) ([]string, error) {
 	l := n.startLookup(host)
 	if l == nil {
@@ -79,6 +80,9 @@ func (n *Resolver) lookupIPs(ctx context.Context, host string) ([]string, error)
 		}
 		return l.ips, l.err
 	case <-ctx.Done():
+		if n.isFile(host) {
+			return nil, fmt.Errorf("still reading %s: %w", host, ctx.Err())
+		}
 		return nil, fmt.Errorf("DNS has not responded yet for %s: %w", host, ctx.Err())
 	}
 }
@@ -112,11 +116,14 @@ func (n *Resolver) startLookup(host string) *lookup {
 	if l := n.lookups[host]; l != nil {
 		return l
 	}
-	l := &lookup{done: make(chan struct{})}
+	l, ask := &lookup{done: make(chan struct{})}, n.lookupHost
+	if n.isFile(host) {
+		ask = n.lookupFile
+	}
 	if !n.owner.TryGo(func() {
 		ctx, cancel := context.WithTimeout(n.owner.Life(), lookupTimeout)
 		defer cancel()
-		l.ips, l.err = n.lookupHost(ctx, host)
+		l.ips, l.err = ask(ctx, host)
 		l.finishedAt = time.Now()
 		close(l.done)
 	}) {
@@ -147,7 +154,7 @@ func (n *Resolver) forget(host string) {
 // all other addresses, which the network gets unchanged.
 func (n *Resolver) splitHostName(addr string) (host, port string, ok bool) {
 	host, port, err := net.SplitHostPort(addr)
-	if n.lookupHost == nil || err != nil || host == "" {
+	if n.lookupHost == nil || err != nil || host == "" || n.isFile(host) { // "[file:/x]:1" is no file
 		return "", "", false
 	}
 	_, err = netip.ParseAddr(host)
@@ -159,6 +166,9 @@ func (n *Resolver) splitHostName(addr string) (host, port string, ok bool) {
 // error, because a node that bootstraps a cell must have asked every node. listen is the address at
 // which this node listens, or nil.
 func (n *Resolver) Resolve(ctx context.Context, addr string, listen net.Addr) ([]string, error) {
+	if n.isFile(addr) {
+		return n.resolveFile(ctx, addr, listen)
+	}
 	host, port, ok := n.splitHostName(addr)
 	if !ok {
 		return []string{addr}, nil
