@@ -57,8 +57,12 @@ var mistakes = []mistake{
 	{kind: "key", settings: `{"ca": "cert", "cert": "cert", "key": "VALUE"}`},
 	{kind: "token", env: "CHUBBY_WITNESS=kubernetes://ns/w?server=https://DOWN&ca-file=cert&token-file=VALUE"},
 
-	// The setting does not exist, or is for something else.
+	// The secret is in a variable.
 	{kind: "secret", env: "CHUBBY_SECRET=VALUE"},
+	{kind: "secret", env: "CHUBBY_SECRET=VALUE CHUBBY_SECOND_SECRET=VALUE${X}"},
+	{kind: "secret", env: `CHUBBY_SECRET="VALUE"`},
+
+	// The setting does not exist, or is for something else.
 	{kind: "secret", env: "CHUBBY_SECOND_SECRET=VALUE CHUBBY_SECRETFILE=VALUE"},
 	{kind: "secret", env: "CHUBBY_KEY=VALUE"},
 	{kind: "secret", flags: "--secret VALUE"},

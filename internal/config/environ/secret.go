@@ -1,0 +1,25 @@
+package environ
+
+import (
+	"encoding/hex"
+	"fmt"
+	"strings"
+)
+
+// The variables that hold a secret itself. They bypass Read and Value, whose errors quote the value.
+const (
+	SecretVar       = "CHUBBY_SECRET"
+	SecondSecretVar = "CHUBBY_SECOND_SECRET"
+)
+
+// Secret returns the secret in the variable name, which equals that of a file with the same text. It
+// accepts only hex, because all replicas would agree on a path or an unexpanded placeholder, and so run
+// with a secret that anyone can guess. The error never quotes text.
+func Secret(name, text string) ([]byte, error) {
+	text = strings.TrimRight(text, "\r\n")
+	if random, err := hex.DecodeString(text); err != nil || len(random) < MinSecretBytes {
+		return nil, fmt.Errorf("%s takes at least %d hex digits, as chubby secret prints them, without quotes or spaces; "+
+			"put a secret of another form into a file, and name that file in %[1]s_FILE", name, 2*MinSecretBytes)
+	}
+	return []byte(text), nil
+}
