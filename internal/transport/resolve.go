@@ -35,6 +35,11 @@ func (t *Transport) Resolve(ctx context.Context, addr string) ([]string, error) 
 	return t.resolver.Resolve(ctx, addr, listen)
 }
 
+// ResolveBothFamilies also returns what Resolve leaves out; see [dns.Resolver.ResolveBothFamilies].
+func (t *Transport) ResolveBothFamilies(ctx context.Context, addr string) []string {
+	return t.resolver.ResolveBothFamilies(ctx, addr)
+}
+
 // BoundAddr returns the address that Listen has resolved to, or "" if the transport does not listen.
 // It also returns "" for a Network of the program, which may put a tunnel in front of its listener.
 func (t *Transport) BoundAddr() string {

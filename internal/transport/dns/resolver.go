@@ -186,11 +186,22 @@ func (n *Resolver) Resolve(ctx context.Context, addr string, listen net.Addr) ([
 	return withPort(ips, port), nil
 }
 
+// ResolveBothFamilies returns all addresses of the name in addr, including those that Resolve leaves
+// out. It reuses a recent lookup, and returns none if addr has no name or the lookup fails.
+func (n *Resolver) ResolveBothFamilies(ctx context.Context, addr string) []string {
+	host, port, ok := n.splitHostName(addr)
+	if !ok || n.isFile(addr) {
+		return nil
+	}
+	ips, _ := n.lookupIPs(ctx, host)
+	return withPort(ips, port)
+}
+
 // keepOneIPFamily returns one address for each machine if a name has as many IPv4 addresses as IPv6
 // addresses. Each machine then probably has both, and may listen at only one. It keeps the family
 // at which this node listens, or else the family of the first address. If the addresses belong to
-// different machines after all, half of them are left out. The rest are too few to bootstrap a
-// cell, because Expect is more than half of all.
+// different machines after all, half of them are left out. Those may run a cell, and during a
+// deployment the rest may be enough for a second one. So a bootstrap also needs ResolveBothFamilies.
 func keepOneIPFamily(ips []string, listen net.Addr) []string {
 	isIPv6 := func(ip string) bool { return strings.Contains(ip, ":") }
 	keepIPv6 := isIPv6(ips[0])
