@@ -2,28 +2,9 @@
 set -Eeuo pipefail
 cd "$(dirname "$(realpath "$0")")/../.."
 cluster=$PWD/.ci/kubernetes/cluster manifests=$PWD/examples/kubernetes docs=$PWD/docs
+. .ci/hosts/tests.sh
 
 kubectl() { "$cluster" kubectl -n "$namespace" "$@"; }
-
-# await SECONDS COMMAND... repeats the command until it succeeds.
-await() {
-	local end=$((SECONDS + $1))
-	until "${@:2}" &>/dev/null; do
-		((SECONDS < end)) || { echo "not within $1 s: ${*:2}" && return 1; }
-		sleep 2
-	done
-}
-
-# edited MANIFEST EDIT... prints a manifest after these sed commands, each of which must change it.
-edited() {
-	local text before edit
-	text=$(<"$manifests/$1")
-	for edit in "${@:2}"; do
-		before=$text text=$(sed "$edit" <<<"$text")
-		[ "$text" != "$before" ] || { echo "$edit matches nothing in $1" >&2 && return 1; }
-	done
-	echo "$text"
-}
 apply() { edited "$@" | kubectl apply -f -; }
 
 # manual_block PAGE HEADING N prints the Nth block of commands after a heading, and fails if there is none.
