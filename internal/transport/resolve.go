@@ -5,6 +5,7 @@ import (
 	"net"
 
 	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/protocol/rule"
 	"github.com/chubbygo/chubby/internal/transport/dns"
 )
 
@@ -22,9 +23,9 @@ func lookupFuncOf(n network) dns.LookupFunc {
 	return nil
 }
 
-// ReadsAddrFiles reports whether file:/PATH is an address file on a network, where nil means TCP. A
-// network that looks up names itself gets that text as an address.
-func ReadsAddrFiles(n network) bool { return n == nil || lookupFuncOf(n) != nil }
+// AddrSyntaxOf returns which entries a network takes, where nil means TCP. A network that looks up
+// names itself gets file:/PATH as an address.
+func AddrSyntaxOf(n network) rule.AddrSyntax { return n == nil || lookupFuncOf(n) != nil }
 
 // Resolve returns the addresses that addr stands for now; see [dns.Resolver.Resolve].
 func (t *Transport) Resolve(ctx context.Context, addr string) ([]string, error) {

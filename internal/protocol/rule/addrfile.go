@@ -7,9 +7,6 @@ import (
 	"strings"
 )
 
-// ErrAddrFile is the error for an address file in the place of one node's address.
-var ErrAddrFile = errors.New("an address file works only in Join and Addrs; give the node's own host:port")
-
 // AddrFilePath returns the path in file:/PATH or file:///PATH, and "" for any other entry of Join or
 // Addrs. No TCP address has these forms, but an address of a program's own Network may.
 func AddrFilePath(entry string) string {
@@ -27,20 +24,52 @@ func AddrFilePath(entry string) string {
 	return ""
 }
 
-// IsAddrFile reports whether an entry of Join or Addrs has the form of an address file.
-func IsAddrFile(entry string) bool { return AddrFilePath(entry) != "" }
+// AddrSyntax says whether a network takes address files in Join and Addrs.
+type AddrSyntax bool
 
-// CheckAddrOrFile checks the form of an entry of Join or Addrs. A file need not exist yet.
-// readsFiles is false for a program's own Network.
-func CheckAddrOrFile(entry string, readsFiles bool) error {
+const (
+	AddrsOnly     AddrSyntax = false // a program's own Network, which gets every entry unchanged
+	AddrsAndFiles AddrSyntax = true  // TCP
+)
+
+// IsFile reports whether an entry of Join or Addrs names an address file.
+func (s AddrSyntax) IsFile(entry string) bool { return bool(s) && AddrFilePath(entry) != "" }
+
+// CheckEntry checks the form of an entry of Join or Addrs. A file need not exist yet.
+func (s AddrSyntax) CheckEntry(entry string) error {
 	rest, hasScheme := strings.CutPrefix(entry, "file:")
 	switch {
-	case !readsFiles:
-	case IsAddrFile(entry):
+	case !bool(s):
+	case s.IsFile(entry):
 		return nil
 	case hasScheme && strings.Trim(rest, "0123456789") != "" && CheckTCPAddr(entry) != nil, // file:8900 is a host
 		filepath.IsAbs(entry) && CheckAddr(entry) != nil:
 		return errors.New("not of the form host:port; name an address file by its absolute path, as in file:/run/orders.peers")
 	}
 	return CheckAddr(entry)
+}
+
+// CheckOneNode returns an error if addr, which must be the address of one node, is an address file.
+func (s AddrSyntax) CheckOneNode(addr string) error {
+	if s.IsFile(addr) {
+		return errors.New("an address file works only in Join and Addrs; give the node's own host:port")
+	}
+	return nil
+}
+
+// SharedName returns the part of an entry that is equal on all replicas. For a file that is its base
+// name, because a scheduler may give each replica its own directory.
+func (s AddrSyntax) SharedName(entry string) string {
+	if s.IsFile(entry) {
+		return filepath.Base(AddrFilePath(entry))
+	}
+	return entry
+}
+
+// CheckTCPEntry is CheckTCPAddr for an entry of Join or Addrs.
+func CheckTCPEntry(entry string) error {
+	if AddrsAndFiles.IsFile(entry) {
+		return nil
+	}
+	return CheckTCPAddr(entry)
 }

@@ -28,7 +28,9 @@ const (
 	lastLine = "# EOF"
 )
 
-func (n *Resolver) isFile(addr string) bool { return n.lookupHost != nil && rule.IsAddrFile(addr) }
+func (n *Resolver) isFile(addr string) bool {
+	return n.lookupHost != nil && rule.AddrsAndFiles.IsFile(addr)
+}
 
 // lookupFile returns the targets of an address file, sorted and without duplicates.
 //
