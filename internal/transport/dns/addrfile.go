@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 
+	"github.com/chubbygo/chubby/internal/config/jsonfile"
 	"github.com/chubbygo/chubby/internal/protocol/rule"
 )
 
@@ -112,20 +114,25 @@ func readAddrFile(path string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	return parseAddrFile(string(text))
+	return parseAddrFile(text)
 }
 
-func parseAddrFile(text string) (addrs []string, _ error) {
-	text, rest, isComplete := strings.Cut(strings.TrimPrefix(text, "\ufeff"), lastLine)
-	if !isComplete || strings.TrimSpace(rest) != "" {
-		return nil, fmt.Errorf("the file may be incomplete: it must be UTF-8, and have %q once, as its last line", lastLine)
+// parseAddrFile returns the targets in a file's content, sorted and without duplicates.
+func parseAddrFile(content []byte) (addrs []string, _ error) {
+	content, _ = jsonfile.Decode(content) // An invalid byte is harmless in a comment, and fails in an address.
+	text, rest, hasEnd := strings.Cut(string(content), lastLine)
+	// Every kind of line end counts, or a comment would hide the addresses after it.
+	text = strings.NewReplacer("\r\n", "\n", "\r", "\n", "\u0085", "\n", "\u2028", "\n", "\u2029", "\n").Replace(text)
+	lines := strings.Split(text, "\n")
+	if endsInComment := strings.Contains(lines[len(lines)-1], "#"); !hasEnd || endsInComment || strings.TrimSpace(rest) != "" {
+		return nil, fmt.Errorf("the file may be incomplete: it must have %q once, as its last line, "+
+			"and be either UTF-8 or UTF-16", lastLine)
 	}
-	for i, line := range strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n", ",", " ").Replace(text), "\n") {
+	for i, line := range lines {
 		line, _, _ = strings.Cut(line, "#")
-		for addr := range strings.FieldsSeq(line) {
-			_, port, _ := net.SplitHostPort(addr)
-			if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || rule.Everywhere(addr) {
-				return nil, fmt.Errorf("line %d: an address needs a host and a port, as in 10.0.0.1:8900 or [fd00::1]:8900", i+1)
+		for addr := range strings.FieldsSeq(strings.ReplaceAll(line, ",", " ")) {
+			if err := checkTarget(addr); err != nil {
+				return nil, fmt.Errorf("line %d: %w", i+1, err)
 			}
 			addrs = append(addrs, addr)
 		}
@@ -135,4 +142,21 @@ func parseAddrFile(text string) (addrs []string, _ error) {
 		return nil, fmt.Errorf("the file lists %d addresses, but must list 1 to %d", len(addrs), maxResolvedAddrs)
 	}
 	return addrs, nil
+}
+
+// checkTarget checks one word of an address file. It is strict, because a word that passes goes to DNS
+// and into messages.
+func checkTarget(addr string) error {
+	const allowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._:%[]"
+	host, port, _ := net.SplitHostPort(addr)
+	_, notIP := netip.ParseAddr(host)
+	switch n, err := strconv.ParseUint(port, 10, 16); {
+	case strings.Trim(addr, allowed) != "":
+		return errors.New("an address has an invalid character, such as a quote, a semicolon, a slash or an invisible one")
+	case err != nil, n == 0, host == "", notIP != nil && strings.ContainsAny(addr, "[%"):
+		return errors.New("an address needs a host and a port from 1 to 65535, as in 10.0.0.1:8900 or [fd00::1]:8900")
+	case rule.Everywhere(addr):
+		return errors.New("an address stands for all interfaces, so other machines cannot dial it")
+	}
+	return nil
 }

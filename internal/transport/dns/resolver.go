@@ -164,7 +164,7 @@ func (n *Resolver) splitHostName(addr string) (host, port string, ok bool) {
 // Resolve asks the name service again for the addresses that addr stands for. It returns addr
 // itself if addr has no name, or if the network looks up names. It returns all addresses or an
 // error, because a node that bootstraps a cell must have asked every node. listen is the address at
-// which this node listens, or nil.
+// which this node listens, or nil. An address file can give both addresses and an error.
 func (n *Resolver) Resolve(ctx context.Context, addr string, listen net.Addr) ([]string, error) {
 	if n.isFile(addr) {
 		return n.resolveFile(ctx, addr, listen)
