@@ -26,8 +26,8 @@ func (r *Joiner) findCellInOtherFamily(s Planner, round map[string]PollResult) b
 				continue
 			}
 			polls.Go(func() {
-				if peer, h := r.pollAddr(addr, nil); h.Err == nil && h.Cell == s.Cell && h.Led {
-					r.noteRecall(peer, []byte(r.config.recallPrefix()+addr))
+				if _, h := r.pollAddr(addr, nil); h.Err == nil && h.Cell == s.Cell && h.Led {
+					r.rememberAddr(h.ID, addr)
 					found.Store(true)
 				}
 			})

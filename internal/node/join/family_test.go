@@ -3,14 +3,12 @@ package join
 import (
 	"context"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/chubbygo/chubby/internal/node/leadership"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
-	"github.com/chubbygo/chubby/internal/transport"
 )
 
 // withOtherFamily is a network whose lookups leave out the node "old" and a dead address.
@@ -20,13 +18,7 @@ func (withOtherFamily) ResolveBothFamilies(_ context.Context, addr string) []str
 	return []string{addr, "old:1", "dead:1"}
 }
 
-func (w withOtherFamily) CallAddr(
-	ctx context.Context, addr string, k wire.Kind, b []byte,
-) (transport.PeerInfo, []byte, error) {
-	_, b, err := w.network.CallAddr(ctx, addr, k, b)
-	return transport.PeerInfo{ID: strings.TrimSuffix(addr, ":1")}, b, err
-}
-
+// A node asks to join a cell in the other IP family, and bootstraps only after that cell has lost its leader.
 func TestCellInOtherFamilyPreventsBootstrapWhileItHasLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(testNetwork)
