@@ -1,7 +1,6 @@
 package environ
 
 import (
-	"encoding/hex"
 	"fmt"
 	"strings"
 )
@@ -17,7 +16,7 @@ const (
 // with a secret that anyone can guess. The error never quotes text.
 func Secret(name, text string) ([]byte, error) {
 	text = strings.TrimRight(text, "\r\n")
-	if random, err := hex.DecodeString(text); err != nil || len(random) < MinSecretBytes {
+	if len(text) < 2*MinSecretBytes || strings.Trim(text, "0123456789abcdefABCDEF") != "" {
 		return nil, fmt.Errorf("%s takes at least %d hex digits, as chubby secret prints them, without quotes or spaces; "+
 			"put a secret of another form into a file, and name that file in %[1]s_FILE", name, 2*MinSecretBytes)
 	}
