@@ -558,3 +558,11 @@ func TestAreAllWaitingWithTwoFamilies(t *testing.T) {
 		}
 	}
 }
+
+// An address file says nothing about ready pods, so the startup probe refuses it before any lookup.
+func TestStartupProbeRefusesAddrFile(t *testing.T) {
+	err := checkReadyPods(t.Context(), nil, "orders-ready", chubby.StartupStatus{Join: []string{"file:/run/orders.peers"}})
+	if !strings.Contains(fmt.Sprint(err), "names and ports of Services") {
+		t.Error(err)
+	}
+}
