@@ -239,7 +239,7 @@ func TestImportCreatesKeysBelowHeldLock(t *testing.T) {
 	withImportCells(t, func(ctx context.Context, old, now *importCell) {
 		orPanic(old.Lock(ctx, "/a/job"))
 		old.set("old", "/a/job", "/a/job/state/x", "/a/job/other")
-		now.imports(old.backup(), "/a/job/state", exitNo, "chubby lock /a/job --")
+		now.imports(old.backup(), "/a/job/state", exitNo, "chubby lock -n /a/job --")
 		orPanic(now.Lock(ctx, "/a/job"))
 		now.imports(old.backup(), "/a/job/state", exitDone, "3 created")
 		now.has("old", "/a/job", "/a/job/state/x")
@@ -259,6 +259,34 @@ func TestImportKeepsFilesOfHeldLocks(t *testing.T) {
 		}
 		if err := orPanic(recipes.NewBarrier(now.Client, "/gate")).Wait(ctx); !errors.Is(err, recipes.ErrBroken) {
 			t.Errorf("Wait returns %v, want ErrBroken", err)
+		}
+	})
+}
+
+// The first round of a DoubleBarrier begins, at whichever moment an import creates its files.
+func TestImportKeepsDoubleBarrierWorking(t *testing.T) {
+	withImportCells(t, func(ctx context.Context, old, now *importCell) {
+		playRound := func(c *chubby.Client) error {
+			ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+			defer cancel()
+			party, err := orPanic(recipes.NewDoubleBarrier(c, "/round", 1)).Enter(ctx)
+			if err != nil {
+				return err
+			}
+			return party.Leave(ctx)
+		}
+		orPanic(0, playRound(old.Client))
+		backup, client := old.backup(), now.cell.Dial()
+		now.cell.Delay(time.Millisecond, time.Millisecond)
+		for delay := 300 * time.Microsecond; delay < 24*time.Millisecond; delay += time.Millisecond {
+			played := make(chan error)
+			time.AfterFunc(delay, func() { played <- playRound(client) })
+			time.Sleep(8 * time.Millisecond)
+			now.runImport(ctx, backup, "")
+			if err := <-played; err != nil {
+				now.t.Errorf("the round that starts after %v: %v", delay, err)
+			}
+			orPanic(0, now.DeleteTree(ctx, "/round"))
 		}
 	})
 }

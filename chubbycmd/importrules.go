@@ -93,9 +93,11 @@ func (r *importRules) judge(e stored.Entry, now chubby.Stat) importVerdict {
 
 // judgeBelowLock returns the verdict on a key below a lock's file that has not returned. Creating the
 // key would put a directory at the lock's path, and the lock's holder could then not write there.
+// The hint excludes elections, which would show the backup's leader while the operator holds the lock.
 func judgeBelowLock(lock string) importVerdict {
-	return importVerdict{importRefused, "it is below a lock that has no file yet; import again while your " +
-		"service holds that lock, or put this before the command: " + shellQuote([]string{"chubby", "lock", lock, "--"})}
+	return importVerdict{importRefused, "it is below a lock that has no file yet; import again while your service " +
+		"holds that lock. Unless it is an election, you can hold it yourself: " +
+		"chubby lock -n " + shellQuote([]string{lock}) + " -- chubby import ..."}
 }
 
 // isRefusal reports whether the cell has certainly refused a call, and may still accept other keys.
@@ -107,8 +109,11 @@ func isRefusal(err error) bool {
 
 // judgeRefusal returns the verdict on a key that the cell has refused.
 func judgeRefusal(err error) importVerdict {
-	if errors.Is(err, chubby.ErrNotDir) { // its own text advises deleting the service's file
+	switch {
+	case errors.Is(err, chubby.ErrNotDir): // its own text advises deleting the service's file
 		return importVerdict{importDiffers, "the cell has a file in place of a directory above it"}
+	case errors.Is(err, chubby.ErrNoSpace):
+		return importVerdict{importRefused, "no space in the cell (see chubby status), or in this directory (Limits.Children)"}
 	}
 	return importVerdict{importRefused, strings.ReplaceAll(err.Error(), "chubby: ", "")}
 }
