@@ -130,3 +130,12 @@ func TestReportsStayWhileReplicasChange(t *testing.T) {
 		t.Errorf("the cause %q lacks the voter or the error of the lookup", cause)
 	}
 }
+
+// Both fixes for Join begin with a backup, and leave the repair to the manual's procedure.
+func TestFixesForJoinBeginWithBackup(t *testing.T) {
+	for _, fix := range []string{fixDead, fixUnlisted} {
+		if !strings.HasPrefix(fix, "first take a backup") || !strings.Contains(fix, "Reconnect replicas without disks") {
+			t.Errorf("got %q, want a backup and then the procedure", fix)
+		}
+	}
+}
