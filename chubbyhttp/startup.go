@@ -92,7 +92,7 @@ func checkReadyPods(ctx context.Context, dns resolver, service string, seen chub
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	for _, addr := range seen.Join {
-		if rule.CheckTCPAddr(addr) != nil {
+		if rule.AddrsAndFiles.IsFile(addr) {
 			return errors.New("the parameter startup needs a Join with only the names and ports of Services")
 		}
 		// Use the domain of Join. A short name without addresses is passed on to servers outside the
