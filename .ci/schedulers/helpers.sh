@@ -36,12 +36,14 @@ observe() {
 		sample >next
 		cmp -s next now || { date +%T && cat next; } >>history
 		mv next now
-		if (($(leading_cells | wc -l) > 1 || $(count watch) > 1)); then cp now two-leaders; fi
+		if (($(leading_cells | wc -l) > 1 || $(count_still_running watch) > 1)); then cp now two-leaders; fi
 	done
 }
 
 processes() { awk -v subcommand="$1" '$3 == subcommand {print $2}' now; }
 count() { processes "$1" | wc -l; }
+# A sample reads the nodes in turn, so during a handover it can have both the old and the new program.
+count_still_running() { for id in $(processes "$1"); do grep -ls "$1" "/proc/$id/cmdline" || true; done | wc -l; }
 leading_cells() { awk '$4 == "leader" {print $5}' now | sort -u; }
 never_two_leaders() { [ ! -e two-leaders ] || { echo 'there were two leaders:' && cat two-leaders && return 1; }; }
 exited() { ! awk '{print $2}' now | grep -xFf <(printf '%s\n' "$@"); }
