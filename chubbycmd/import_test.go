@@ -239,7 +239,9 @@ func TestImportCreatesKeysBelowHeldLock(t *testing.T) {
 	withImportCells(t, func(ctx context.Context, old, now *importCell) {
 		orPanic(old.Lock(ctx, "/a/job"))
 		old.set("old", "/a/job", "/a/job/state/x", "/a/job/other")
-		now.imports(old.backup(), "/a/job/state", exitNo, "chubby lock -n /a/job --")
+		// Without the flags, the hint would take the lock in another cell.
+		program := "chubby --addrs " + now.options.Addrs[0] + " --cell " + now.options.Cell
+		now.imports(old.backup(), "/a/job/state", exitNo, program+" lock -n /a/job -- "+program+" import")
 		orPanic(now.Lock(ctx, "/a/job"))
 		now.imports(old.backup(), "/a/job/state", exitDone, "3 created")
 		now.has("old", "/a/job", "/a/job/state/x")

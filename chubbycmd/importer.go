@@ -61,7 +61,7 @@ func (m *importer) walk(ctx context.Context, key, missingLock string) (err error
 	aboveTop := len(key) < len(m.top)
 	v, final := m.judgeInBackup(e)
 	if !final && missingLock != "" {
-		v, final = judgeBelowLock(missingLock), true
+		v, final = m.judgeBelowLock(missingLock), true
 	}
 	var ready, created bool
 	if !final && isLockWithChildren(e) {

@@ -42,6 +42,7 @@ type importRules struct {
 	backup    *state.State
 	top       string // PATH
 	overwrite bool
+	program   string // for hints: "chubby", with the flags that select the cell
 }
 
 // judgeInBackup returns the verdict on a key that is never imported, whatever the cell has.
@@ -94,10 +95,10 @@ func (r *importRules) judge(e stored.Entry, now chubby.Stat) importVerdict {
 // judgeBelowLock returns the verdict on a key below a lock's file that has not returned. Creating the
 // key would put a directory at the lock's path, and the lock's holder could then not write there.
 // The hint excludes elections, which would show the backup's leader while the operator holds the lock.
-func judgeBelowLock(lock string) importVerdict {
+func (r *importRules) judgeBelowLock(lock string) importVerdict {
 	return importVerdict{importRefused, "it is below a lock that has no file yet; import again while your service " +
 		"holds that lock. Unless it is an election, you can hold it yourself: " +
-		"chubby lock -n " + shellQuote([]string{lock}) + " -- chubby import ..."}
+		r.program + " lock -n " + shellQuote([]string{lock}) + " -- " + r.program + " import ..."}
 }
 
 // isRefusal reports whether the cell has certainly refused a call, and may still accept other keys.
