@@ -43,6 +43,10 @@ func TestSecretVariableTakesOnlyHexDigits(t *testing.T) {
 				if code == exitDone || !strings.Contains(says, name+" takes") || strings.Contains(says, good[:16]) {
 					t.Errorf("%s=%q: exit code %d, %s", name, text, code, says)
 				}
+				// A file takes any text, so the advice to use one must not cover a placeholder.
+				if !strings.Contains(says, "not an unexpanded placeholder") {
+					t.Errorf("%s=%q: no warning of placeholders in %s", name, text, says)
+				}
 			}
 		}
 	}

@@ -18,7 +18,8 @@ func Secret(name, text string) ([]byte, error) {
 	text = strings.TrimRight(text, "\r\n")
 	if len(text) < 2*MinSecretBytes || strings.Trim(text, "0123456789abcdefABCDEF") != "" {
 		return nil, fmt.Errorf("%s takes at least %d hex digits, as chubby secret prints them, without quotes or spaces; "+
-			"put a secret of another form into a file, and name that file in %[1]s_FILE", name, 2*MinSecretBytes)
+			"check that it is not an unexpanded placeholder. For a path, or for a real secret of another form, "+
+			"name the secret's file in %[1]s_FILE instead", name, 2*MinSecretBytes)
 	}
 	return []byte(text), nil
 }
