@@ -52,14 +52,14 @@ func (t *Transport) BoundAddr() string {
 
 // dial connects to addr.
 func (t *Transport) dial(ctx context.Context, addr string) (net.Conn, error) {
-	return t.dialWith(ctx, addr, t.cfg.Network.Dial)
+	return t.resolver.Dial(ctx, addr, t.withDialTimeout(t.cfg.Network.Dial))
 }
 
-// dialWith looks up the name in addr, and connects with dial. Each address has its own timeout.
-func (t *Transport) dialWith(ctx context.Context, addr string, dial dns.DialFunc) (net.Conn, error) {
-	return t.resolver.Dial(ctx, addr, func(ctx context.Context, addr string) (net.Conn, error) {
+// withDialTimeout gives each address of a name its own timeout.
+func (t *Transport) withDialTimeout(dial dns.DialFunc) dns.DialFunc {
+	return func(ctx context.Context, addr string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, t.dialTimeout)
 		defer cancel()
 		return dial(ctx, addr)
-	})
+	}
 }

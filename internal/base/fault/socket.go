@@ -23,6 +23,9 @@ func chooseErrno(unix, winsock syscall.Errno) error {
 	return unix
 }
 
+// ErrSlowDNS means that a dial ended while it waited for the name service.
+var ErrSlowDNS = errors.New("DNS has not responded yet")
+
 // IsHangUp reports whether err means that the peer accepted a connection and then closed it.
 func IsHangUp(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||

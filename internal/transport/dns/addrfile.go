@@ -81,23 +81,10 @@ func (n *Resolver) resolveFile(ctx context.Context, file string, listen net.Addr
 
 // pickTargets returns up to MaxDialAddrs targets of an address file. Their order is random, for the reason
 // that rotateAddrs gives.
-func (n *Resolver) pickTargets(ctx context.Context, file string) ([]string, error) {
-	n.forget(file)
-	targets, err := n.lookupIPs(ctx, file)
+func pickTargets(targets []string) []string {
 	targets = slices.Clone(targets)
 	rand.Shuffle(len(targets), func(i, j int) { targets[i], targets[j] = targets[j], targets[i] })
-	return targets[:min(len(targets), MaxDialAddrs)], err
-}
-
-// dialFile is Dial for an address file.
-func (n *Resolver) dialFile(ctx context.Context, file string, dial DialFunc) (net.Conn, error) {
-	targets, err := n.pickTargets(ctx, file)
-	if err != nil {
-		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
-	}
-	return DialStaggered(ctx, targets, func(ctx context.Context, target string) (net.Conn, error) {
-		return n.Dial(ctx, target, dial)
-	})
+	return targets[:min(len(targets), MaxDialAddrs)]
 }
 
 // readAddrFile returns the targets in a file. Its errors never quote the file.

@@ -14,19 +14,36 @@ type DialFunc = func(ctx context.Context, addr string) (net.Conn, error)
 
 // Dial looks up the name in addr, and connects with dial.
 func (n *Resolver) Dial(ctx context.Context, addr string, dial DialFunc) (net.Conn, error) {
-	if n.isFile(addr) {
-		return n.dialFile(ctx, addr, dial)
-	}
+	return n.dial(ctx, addr, dial, false)
+}
+
+func (n *Resolver) dial(ctx context.Context, addr string, dial DialFunc, allowStale bool) (net.Conn, error) {
 	host, port, ok := n.splitHostName(addr)
-	if !ok {
+	dialAny := func(ctx context.Context, ips []string) (net.Conn, error) {
+		addrs := withPort(n.rotateAddrs(ips), port)
+		return DialStaggered(ctx, addrs[:min(len(addrs), MaxDialAddrs)], dial)
+	}
+	if n.isFile(addr) {
+		n.forget(addr)
+		host, dialAny = addr, func(ctx context.Context, targets []string) (net.Conn, error) {
+			return DialStaggered(ctx, pickTargets(targets), func(ctx context.Context, target string) (net.Conn, error) {
+				return n.dial(ctx, target, dial, allowStale)
+			})
+		}
+	} else if !ok {
 		return dial(ctx, addr)
 	}
-	ips, err := n.lookupIPs(ctx, host)
+	l := n.startLookup(host)
+	if allowStale && l != nil && l.isRepeated {
+		if conn, err := n.dialStale(ctx, l, dialAny); conn != nil || err != nil {
+			return conn, err
+		}
+	}
+	ips, err := n.await(ctx, l)
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
 	}
-	addrs := withPort(n.rotateAddrs(ips), port)
-	conn, err := DialStaggered(ctx, addrs[:min(len(addrs), MaxDialAddrs)], dial)
+	conn, err := dialAny(ctx, ips)
 	if err != nil {
 		n.forget(host)
 	}
@@ -37,8 +54,9 @@ func (n *Resolver) Dial(ctx context.Context, addr string, dial DialFunc) (net.Co
 // Dial has connected. It returns nil if addr has no name, or if the lookup fails.
 func (n *Resolver) OtherAddrs(ctx context.Context, addr string, connected net.Addr) []string {
 	if n.isFile(addr) {
-		targets, _ := n.pickTargets(ctx, addr)
-		return slices.DeleteFunc(targets, func(a string) bool { return a == connected.String() })
+		n.forget(addr)
+		targets, _ := n.lookupIPs(ctx, addr)
+		return slices.DeleteFunc(pickTargets(targets), func(a string) bool { return a == connected.String() })
 	}
 	host, port, ok := n.splitHostName(addr)
 	if !ok {

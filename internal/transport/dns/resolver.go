@@ -8,8 +8,8 @@ package dns
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -17,6 +17,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/chubbygo/chubby/internal/base/fault"
 )
 
 const (
@@ -27,6 +29,11 @@ const (
 	dialStagger      = 250 * time.Millisecond
 	MaxDialAddrs     = 16  // most addresses of one name that a dial tries
 	maxResolvedAddrs = 128 // most addresses of one name that Resolve returns; a bootstrap asks each
+
+	// Each new replica may have a new name. So beyond keptNames, a name is dropped if it has not been
+	// looked up for unusedNameAge.
+	keptNames     = 256
+	unusedNameAge = 10 * time.Minute
 )
 
 // Owner runs the goroutines of a Resolver, and waits for them. *transport.Transport implements it.
@@ -50,7 +57,7 @@ type Resolver struct {
 	reads      sync.Map      // the address files that are being read; see lookupFile
 
 	mu      sync.Mutex
-	lookups map[string]*lookup // running and recently finished lookups, by host
+	lookups map[string]*lookup // the latest lookup of each host
 }
 
 // NewResolver returns a Resolver whose new lookups fail with errClosed once owner is closed.
@@ -61,42 +68,49 @@ func NewResolver(owner Owner, lookupHost LookupFunc, errClosed error) *Resolver 
 
 // lookup is one query to the name service. ips and err are set before done is closed.
 type lookup struct {
+	host       string
+	startedAt  time.Time
+	isRepeated bool     // the host was looked up before
+	staleIPs   []string // the last addresses that an earlier lookup found
+	forgotten  bool     // the result is not reused; guarded by Resolver.mu
+
+	found      context.Context // is cancelled when the lookup has found addresses
 	done       chan struct{}
 	finishedAt time.Time
 	ips        []string
 	err        error
 }
 
+func (l *lookup) isDone() bool {
+	select {
+	case <-l.done:
+		return true
+	default:
+		return false
+	}
+}
+
 // lookupIPs returns the IP addresses of a host, or the targets of an address file.
 func (n *Resolver) lookupIPs(ctx context.Context, host string) ([]string, error) {
-	l := n.startLookup(host)
+	return n.await(ctx, n.startLookup(host))
+}
+
+// await returns the result of a lookup that startLookup has returned.
+func (n *Resolver) await(ctx context.Context, l *lookup) ([]string, error) {
 	if l == nil {
 		return nil, n.errClosed
 	}
 	select {
 	case <-l.done:
-		if l.err == nil && len(l.ips) == 0 {
-			return nil, &net.DNSError{Err: "no address", Name: host, IsNotFound: true}
-		}
-		return l.ips, l.err
 	case <-ctx.Done():
-		if n.isFile(host) {
-			return nil, fmt.Errorf("still reading %s: %w", host, ctx.Err())
-		}
-		return nil, fmt.Errorf("DNS has not responded yet for %s: %w", host, ctx.Err())
 	}
-}
-
-// IsSlow looks up the name in addr, and reports whether there is no response within dialStagger.
-func (n *Resolver) IsSlow(ctx context.Context, addr string) bool {
-	host, _, ok := n.splitHostName(addr)
-	if !ok {
-		return false
+	switch {
+	case l.isDone():
+		return l.ips, l.err
+	case n.isFile(l.host):
+		return nil, fmt.Errorf("still reading %s: %w", l.host, ctx.Err())
 	}
-	ctx, cancel := context.WithTimeout(ctx, dialStagger)
-	defer cancel()
-	_, err := n.lookupIPs(ctx, host)
-	return errors.Is(err, context.DeadlineExceeded)
+	return nil, fmt.Errorf("%w for %s: %w", fault.ErrSlowDNS, l.host, ctx.Err())
 }
 
 // startLookup returns the running or recently finished lookup of a host, or starts one. It returns
@@ -104,19 +118,22 @@ func (n *Resolver) IsSlow(ctx context.Context, addr string) bool {
 func (n *Resolver) startLookup(host string) *lookup {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for name, l := range n.lookups {
-		select {
-		case <-l.done:
-			if time.Since(l.finishedAt) > lookupTTL {
-				delete(n.lookups, name)
-			}
-		default:
+	last := n.lookups[host]
+	if last != nil && (!last.isDone() || !last.forgotten && time.Since(last.finishedAt) <= lookupTTL) {
+		return last
+	}
+	if len(n.lookups) > keptNames {
+		maps.DeleteFunc(n.lookups, func(_ string, l *lookup) bool { return time.Since(l.startedAt) > unusedNameAge })
+	}
+	l, ask := &lookup{host: host, startedAt: time.Now(), done: make(chan struct{})}, n.lookupHost
+	if last != nil {
+		l.isRepeated, l.staleIPs = true, last.ips
+		if last.err != nil {
+			l.staleIPs = last.staleIPs
 		}
 	}
-	if l := n.lookups[host]; l != nil {
-		return l
-	}
-	l, ask := &lookup{done: make(chan struct{})}, n.lookupHost
+	var setFound func()
+	l.found, setFound = context.WithCancel(context.Background())
 	if n.isFile(host) {
 		ask = n.lookupFile
 	}
@@ -124,6 +141,11 @@ func (n *Resolver) startLookup(host string) *lookup {
 		ctx, cancel := context.WithTimeout(n.owner.Life(), lookupTimeout)
 		defer cancel()
 		l.ips, l.err = ask(ctx, host)
+		if l.err == nil && len(l.ips) == 0 {
+			l.err = &net.DNSError{Err: "no address", Name: host, IsNotFound: true}
+		} else if l.err == nil {
+			setFound()
+		}
 		l.finishedAt = time.Now()
 		close(l.done)
 	}) {
@@ -136,17 +158,12 @@ func (n *Resolver) startLookup(host string) *lookup {
 	return l
 }
 
-// forget drops the cached addresses of a host, so that the next attempt asks the name service
-// again.
+// forget makes the next attempt ask the name service again.
 func (n *Resolver) forget(host string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if l := n.lookups[host]; l != nil {
-		select {
-		case <-l.done:
-			delete(n.lookups, host)
-		default:
-		}
+	if l := n.lookups[host]; l != nil && l.isDone() {
+		l.forgotten = true
 	}
 }
 
