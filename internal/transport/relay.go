@@ -264,6 +264,12 @@ func (l *link) takeReplacement() *Stream {
 	return s
 }
 
+// CheckDial opens and closes a new direct connection to a server.
+func (t *Transport) CheckDial(ctx context.Context, id raft.ServerID) error {
+	_, err := t.peer(id, "").findAddr(ctx)
+	return err
+}
+
 // findAddr returns an address at which the peer responds.
 func (p *peer) findAddr(ctx context.Context) (string, error) {
 	err := fmt.Errorf("no address of %s is known", p.id)

@@ -120,6 +120,8 @@ func (n *node) Resolve(_ context.Context, addr string) ([]string, error) {
 	return []string{addr}, n.town.unnamed
 }
 
+func (*node) CheckDial(context.Context, raft.ServerID) error { return nil }
+
 func (*node) ResolveBothFamilies(context.Context, string) []string { return nil }
 
 func (n *node) CallAddr(ctx context.Context, addr string, k wire.Kind, b []byte) (transport.PeerInfo, []byte, error) {

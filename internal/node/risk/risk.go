@@ -23,11 +23,12 @@ const (
 	Dir      Option = "Dir"
 	Join     Option = "Join"
 	JoinOnly Option = "JoinOnly"
+	Network  Option = "Network"
 	Peers    Option = "Peers"
 )
 
 // Options returns all options that can be at risk, in the order in which to fix them.
-func Options() []Option { return []Option{Dir, Join, JoinOnly, Peers} }
+func Options() []Option { return []Option{Dir, Join, JoinOnly, Network, Peers} }
 
 // Risk is the harm that an option can do. The zero value means that there is none.
 type Risk struct {
