@@ -59,6 +59,17 @@ func (p *peer) markUnreachable(err error) {
 	p.mu.route.err, p.mu.route.failedAt = err, time.Now()
 }
 
+// DialError returns why the last direct dial to a server got no response, or nil if it got one.
+func (t *Transport) DialError(id raft.ServerID) error {
+	p := t.peer(id, "")
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if errors.Is(p.mu.route.err, errLargePacketsLost) {
+		return nil
+	}
+	return p.mu.route.err
+}
+
 // markReachable records that a direct dial to the peer has succeeded.
 func (p *peer) markReachable() {
 	p.mu.Lock()
@@ -205,6 +216,15 @@ type relayedConn struct {
 func (r *relayedConn) Close() error {
 	r.relayStream.Fail(net.ErrClosed)
 	return nil
+}
+
+// CanConnect reports whether the member from opens a new connection to the member to on request.
+func (t *Transport) CanConnect(ctx context.Context, from, to raft.ServerID) bool {
+	conn, err := t.connectThrough(ctx, from, to)
+	if err == nil {
+		_ = conn.Close()
+	}
+	return err == nil
 }
 
 // connectThrough asks the member by to connect this node with the member to.
