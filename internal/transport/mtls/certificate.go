@@ -2,6 +2,7 @@ package mtls
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -172,6 +173,17 @@ func (s *Security) Validity() (from, ends time.Time) {
 	}
 	first := s.ownCert.firstToExpire()
 	return first.notBefore, first.notAfter
+}
+
+// ClientValidity is like Validity for a process that only dials, and asks for its certificate again.
+// With GetClientCertificate, such a process never presents tls.Config.Certificates.
+func (s *Security) ClientValidity() (from, ends time.Time) {
+	o := s.ownCert
+	o.refresh()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	v := cmp.Or(o.lastRequests[1].validity, o.staticValidity)
+	return v.notBefore, v.notAfter
 }
 
 // NeedsRefresh reports whether the certificate may be renewed, so that RunRefresh has work to do.
