@@ -175,3 +175,13 @@ func TestServeExpectRequiresJoinListenAndSecret(t *testing.T) {
 		}
 	}
 }
+
+// For a quoted cell name, serve advises --join-only only with a disk, and otherwise warns of a second cell.
+func TestQuotedCellNameAdvisesJoinOnlyOnlyWithDisk(t *testing.T) {
+	for dir, want := range map[string]string{"": "second cell", t.TempDir(): "--join-only"} {
+		got := fmt.Sprint(checkNewCellName(chubby.Options{Cell: `"orders"`, Dir: dir, Join: []string{"web:8900"}, Expect: 3}))
+		if !strings.Contains(got, want) || dir == "" && strings.Contains(got, "--join-only") {
+			t.Errorf("Dir %q: got %q, want only the advice with %q", dir, got, want)
+		}
+	}
+}
