@@ -113,6 +113,8 @@ func columnTitle(system string) string {
 	switch system {
 	case "chubby-cached":
 		return "chubby with `CacheBytes`"
+	case "chubby-remote":
+		return "chubby, remote"
 	case "etcd":
 		return "etcd " + version(etcdPath) + ", gRPC"
 	case "etcd-inprocess":

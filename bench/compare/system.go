@@ -49,6 +49,7 @@ func openers() []opener {
 	return []opener{
 		{"chubby", openChubby},
 		{"chubby-cached", openChubbyCached},
+		{"chubby-remote", openChubbyRemote},
 		{"etcd", openEtcd},
 		{"etcd-inprocess", openEtcdInProcess},
 		{"raft", openRaft},
