@@ -59,17 +59,6 @@ func (p *peer) markUnreachable(err error) {
 	p.mu.route.err, p.mu.route.failedAt = err, time.Now()
 }
 
-// DialError returns why the last direct dial to a server got no response, or nil if it got one.
-func (t *Transport) DialError(id raft.ServerID) error {
-	p := t.peer(id, "")
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if errors.Is(p.mu.route.err, errLargePacketsLost) {
-		return nil
-	}
-	return p.mu.route.err
-}
-
 // markReachable records that a direct dial to the peer has succeeded.
 func (p *peer) markReachable() {
 	p.mu.Lock()
@@ -140,7 +129,7 @@ func (p *peer) dialEitherRoute(ctx context.Context, purpose purpose) (*Stream, e
 // dialViaRelay opens a stream to the peer through another member. If that fails, it backs off and
 // returns the error of the direct route.
 func (p *peer) dialViaRelay(ctx context.Context, purpose purpose) (*Stream, error) {
-	s, err := p.openRelayedStream(ctx, purpose)
+	s, err := p.openRelayedStream(ctx, purpose, p.t.relayCandidates(p.id))
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l := &p.mu.route
@@ -168,12 +157,11 @@ func (p *peer) logBrokenRoute(by raft.ServerID, cause error) {
 	}
 }
 
-func (p *peer) openRelayedStream(ctx context.Context, purpose purpose) (*Stream, error) {
+func (p *peer) openRelayedStream(ctx context.Context, purpose purpose, others []string) (*Stream, error) {
 	hello, err := p.t.newHello(purpose, p.id)
 	if err != nil {
 		return nil, err
 	}
-	others := p.t.relayCandidates(p.id)
 	if len(others) == 0 {
 		return nil, errors.New("there is no other member")
 	}
@@ -216,15 +204,6 @@ type relayedConn struct {
 func (r *relayedConn) Close() error {
 	r.relayStream.Fail(net.ErrClosed)
 	return nil
-}
-
-// CanConnect reports whether the member from opens a new connection to the member to on request.
-func (t *Transport) CanConnect(ctx context.Context, from, to raft.ServerID) bool {
-	conn, err := t.connectThrough(ctx, from, to)
-	if err == nil {
-		_ = conn.Close()
-	}
-	return err == nil
 }
 
 // connectThrough asks the member by to connect this node with the member to.
@@ -282,12 +261,6 @@ func (l *link) takeReplacement() *Stream {
 	s := l.mu.replacement
 	l.mu.replacement = nil
 	return s
-}
-
-// CheckDial opens and closes a new direct connection to a server.
-func (t *Transport) CheckDial(ctx context.Context, id raft.ServerID) error {
-	_, err := t.peer(id, "").findAddr(ctx)
-	return err
 }
 
 // findAddr returns an address at which the peer responds.

@@ -1,10 +1,9 @@
 // Package risk finds options that work now, but will do harm at the next restart or failure. A node
 // needs Join, Peers, JoinOnly and Dir mostly after a failure, so a cell can be healthy for months
-// although they are wrong.
+// although they are wrong. The same holds for new connections, whose risk is reported as Network.
 //
 // The rules are pure functions of what the node has seen, without clock, disk or network. Package
-// join collects those facts during checks that it makes anyway. A risk is only reported: no decision
-// of a node depends on it.
+// join collects those facts. A risk is only reported: no decision of a node depends on it.
 //
 // Following a fix must never lose keys or make a second cell. A fix can be read long after it was
 // logged, during a partition, or beside another node's risk, so each fix states its own conditions.
