@@ -175,16 +175,18 @@ func (s *Security) Validity() (from, ends time.Time) {
 	return first.notBefore, first.notAfter
 }
 
-// ClientValidity is like Validity for a process that only dials, and asks for its certificate again.
-// With GetClientCertificate, such a process never presents tls.Config.Certificates.
+// ClientValidity is like Validity for a process that only dials. With GetClientCertificate, such a
+// process never presents tls.Config.Certificates. s must not be nil.
 func (s *Security) ClientValidity() (from, ends time.Time) {
 	o := s.ownCert
-	o.refresh()
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	v := cmp.Or(o.lastRequests[1].validity, o.staticValidity)
 	return v.notBefore, v.notAfter
 }
+
+// Refresh calls the user's certificate callbacks now, instead of waiting for RunRefresh.
+func (s *Security) Refresh() { s.ownCert.refresh() }
 
 // NeedsRefresh reports whether the certificate may be renewed, so that RunRefresh has work to do.
 func (s *Security) NeedsRefresh() bool { return s != nil && s.ownCert.hasCallbacks }
