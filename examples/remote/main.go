@@ -6,6 +6,7 @@
 //	curl --retry 9 --retry-connrefused localhost:8080
 //
 // A second replica on the same machine needs its own ports in ORDERS_HTTP and CHUBBY_HTTP.
+// ORDERS_NAME names a replica, as for chubby switchover --to.
 package main
 
 import (
@@ -27,6 +28,7 @@ import (
 )
 
 func main() {
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // keep running if the log's reader exits
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := run(ctx, http.HandlerFunc(showToken)); ctx.Err() == nil {
@@ -46,6 +48,7 @@ func run(ctx context.Context, orders http.Handler) error {
 	if err != nil {
 		return err
 	}
+	opts.Name = os.Getenv("ORDERS_NAME")
 	client, err := chubby.Dial(ctx, opts)
 	if err != nil {
 		return err

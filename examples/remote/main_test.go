@@ -27,6 +27,7 @@ func start(t *testing.T, member, name string) replica {
 	t.Setenv("CHUBBY_ADDRS", member)
 	t.Setenv("CHUBBY_HTTP", r.metrics)
 	t.Setenv("ORDERS_HTTP", strings.TrimPrefix(r.api, "127.0.0.1"))
+	t.Setenv("ORDERS_NAME", name)
 	t.Setenv("ORDERS_HOST", "127.0.0.1")
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
@@ -74,8 +75,8 @@ func TestStandbyForwardsAndTakesOver(t *testing.T) {
 
 	first := start(t, member, "first")
 	await(t, first.api, "first")
-	if leader, err := node.Leader(t.Context(), "/orders/leader"); string(leader.Value) != first.api {
-		t.Errorf("the leader has published %q, %v; want %s", leader.Value, err, first.api)
+	if leader, err := node.Leader(t.Context(), "/orders/leader"); string(leader.Value) != first.api || leader.Name != "first" {
+		t.Errorf("the leader %q has published %q, %v; want first and %s", leader.Name, leader.Value, err, first.api)
 	}
 	second := start(t, member, "second")
 	await(t, second.api+"/chubby/livez?stuck=1m", "ok")
