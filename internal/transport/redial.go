@@ -6,58 +6,83 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/chubbygo/chubby/internal/base/fault"
 	"github.com/chubbygo/chubby/internal/base/notice"
 	"github.com/chubbygo/chubby/internal/base/pace"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/protocol/witness"
+	"github.com/chubbygo/chubby/internal/transport/dns"
 )
 
 // refreshInterval is the longest pause between two lookups of a name that a failover may need.
 const refreshInterval = time.Minute
 
-// Redial is one attempt to connect that may use a stale address. dns/stale.go has the rule.
+// redialServer connects to a known server with dial, and may use a stale address. dns/stale.go has the rule.
+func (t *Transport) redialServer(ctx context.Context, addr string, id raft.ServerID, dial dns.DialFunc) (net.Conn, error) {
+	conn, stale, err := t.resolver.Redial(ctx, addr, t.withDialTimeout(dial))
+	if stale == nil {
+		return conn, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stale.AfterMove(cancel)
+	if err := t.checkServerAt(ctx, t.dial, conn.RemoteAddr().String(), id); err != nil {
+		_ = conn.Close()
+		return nil, stale.Explain(err)
+	}
+	return conn, nil
+}
+
+// checkServerAt returns an error unless the server id responds at addr. It needs its own connection, whose
+// hello names no server. A hello for id would stop an unrelated lone node with the same node ID, whatever
+// that node's release; see OnDialedByOtherCell.
+func (t *Transport) checkServerAt(ctx context.Context, dial dns.DialFunc, addr string, id raft.ServerID) error {
+	s, err := t.openStreamWith(ctx, dial, addr, wire.Found, "")
+	if err != nil {
+		return err
+	}
+	s.Fail(net.ErrClosed)
+	if s.peer.Server != id {
+		return fmt.Errorf("%w: %s responded, not %s", fault.ErrWrongCell, s.peer.Server, id)
+	}
+	return nil
+}
+
+// Redial is one attempt of a remote client to connect, which may use a stale address.
 type Redial struct {
 	t     *Transport
-	Stale error       // the lookup's error, if the attempt has connected to a stale address
-	Moved atomic.Bool // closeIfMoved has closed the connection
+	stale *dns.Stale
 }
 
-// NewRedial returns an attempt whose caller must check who responds.
+// NewRedial returns an attempt whose caller must check the member's cell if IsStale reports true.
 func (t *Transport) NewRedial() *Redial { return &Redial{t: t} }
-
-func (r *Redial) dial(ctx context.Context, addr string) (conn net.Conn, err error) {
-	conn, r.Stale, err = r.t.resolver.Redial(ctx, addr, r.t.withDialTimeout(r.t.cfg.Network.Dial))
-	if r.Stale != nil {
-		r.t.TryGo(func() { r.closeIfMoved(conn, addr) })
-	}
-	return conn, err
-}
-
-// closeIfMoved closes a connection to a stale address if the slow lookup then finds only other addresses.
-// A frozen process or an old cell may still be there. Lifelines must not use it: only their holder may close them.
-func (r *Redial) closeIfMoved(conn net.Conn, addr string) {
-	if now := r.t.ResolveBothFamilies(r.t.ctx, addr); len(now) > 0 && !slices.Contains(now, conn.RemoteAddr().String()) {
-		r.Moved.Store(true)
-		_ = conn.Close()
-	}
-}
 
 // DialClient is like [Transport.DialClient].
 func (r *Redial) DialClient(ctx context.Context, addr string, race *HandshakeRace, onPush func(byte, []byte)) (*Stream, error) {
 	return r.t.dialClientWith(ctx, r.dial, addr, race, onPush)
 }
 
-// Explain turns an error at a stale address into the lookup's error. A stranger's refusal must not pass
-// for the member's: a node would ask for no relay, and a client would blame its secret.
+func (r *Redial) dial(ctx context.Context, addr string) (conn net.Conn, err error) {
+	conn, r.stale, err = r.t.resolver.Redial(ctx, addr, r.t.withDialTimeout(r.t.cfg.Network.Dial))
+	if r.IsStale() {
+		r.stale.AfterMove(func() { _ = conn.Close() })
+	}
+	return conn, err
+}
+
+// IsStale reports whether the attempt has connected to a stale address.
+func (r *Redial) IsStale() bool { return r.stale != nil }
+
+// Explain returns what to report for an error of the attempt; see [dns.Stale.Explain].
 func (r *Redial) Explain(err error) error {
-	if err == nil || r.Stale == nil || errors.Is(err, ErrLostRace) {
+	if !r.IsStale() || errors.Is(err, ErrLostRace) {
 		return err
 	}
-	return fmt.Errorf("%w; at its last address: %v", r.Stale, err)
+	return r.stale.Explain(err)
 }
 
 // RefreshNames keeps looking up the names in addrs, until Close. It warns if they keep failing, because

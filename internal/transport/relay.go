@@ -212,7 +212,7 @@ func (t *Transport) connectThrough(ctx context.Context, by, to raft.ServerID) (n
 	relay := t.peer(by, "")
 	for _, addr := range relay.addrs() {
 		var s *Stream
-		s, err = t.openMemberStream(ctx, addr, wire.Relay, to)
+		s, err = t.openStreamWith(ctx, relay.dial, addr, wire.Relay, to)
 		if err == nil {
 			return &relayedConn{Conn: s.conn, relayID: s.peer.Server, relayStream: s}, nil
 		}
@@ -268,7 +268,7 @@ func (p *peer) findAddr(ctx context.Context) (string, error) {
 	err := fmt.Errorf("no address of %s is known", p.id)
 	for _, addr := range p.addrs() {
 		var s *Stream
-		s, err = p.t.openMemberStream(ctx, addr, wire.Found, p.id)
+		s, err = p.t.openStreamWith(ctx, p.dial, addr, wire.Found, p.id)
 		if err == nil {
 			s.Fail(net.ErrClosed)
 			return addr, nil
@@ -293,7 +293,7 @@ func (t *Transport) dialRelayTarget(ctx context.Context, to raft.ServerID) (net.
 	if err != nil {
 		return nil, err
 	}
-	return t.connectWith(ctx, t.NewRedial().dial, addr)
+	return t.connectWith(ctx, target.dial, addr)
 }
 
 // serveRelay copies bytes both ways between the dialler and the target member, until one of them

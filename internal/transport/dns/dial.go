@@ -12,40 +12,47 @@ import (
 // DialFunc connects to an address.
 type DialFunc = func(ctx context.Context, addr string) (net.Conn, error)
 
-// Dial looks up the name in addr, and connects with dial.
+// Dial looks up the name in addr, and connects with dial. It never uses a stale address.
 func (n *Resolver) Dial(ctx context.Context, addr string, dial DialFunc) (net.Conn, error) {
-	return n.dial(ctx, addr, dial, false)
+	return n.dialWith(ctx, addr, dial, n.dialFresh)
 }
 
-func (n *Resolver) dial(ctx context.Context, addr string, dial DialFunc, allowStale bool) (net.Conn, error) {
-	host, port, ok := n.splitHostName(addr)
-	dialAny := func(ctx context.Context, ips []string) (net.Conn, error) {
-		addrs := withPort(n.rotateAddrs(ips), port)
-		return DialStaggered(ctx, addrs[:min(len(addrs), MaxDialAddrs)], dial)
-	}
+// dialAnyFunc connects to one of the IP addresses of a host, or to one of the targets of an address file.
+type dialAnyFunc func(ctx context.Context, found []string) (net.Conn, error)
+
+// dialPolicy decides which addresses of a lookup are dialled. It is dialFresh or dialFreshOrStale.
+type dialPolicy func(context.Context, *lookup, dialAnyFunc) (net.Conn, error)
+
+// dialWith connects to an address file, a DNS name or a plain address.
+func (n *Resolver) dialWith(ctx context.Context, addr string, dial DialFunc, policy dialPolicy) (net.Conn, error) {
 	if n.isFile(addr) {
 		n.forget(addr)
-		host, dialAny = addr, func(ctx context.Context, targets []string) (net.Conn, error) {
-			return DialStaggered(ctx, pickTargets(targets), func(ctx context.Context, target string) (net.Conn, error) {
-				return n.dial(ctx, target, dial, allowStale)
-			})
+		dialTarget := func(ctx context.Context, target string) (net.Conn, error) {
+			return n.dialWith(ctx, target, dial, policy)
 		}
-	} else if !ok {
+		return policy(ctx, n.startLookup(addr), func(ctx context.Context, targets []string) (net.Conn, error) {
+			return DialStaggered(ctx, pickTargets(targets), dialTarget)
+		})
+	}
+	host, port, ok := n.splitHostName(addr)
+	if !ok {
 		return dial(ctx, addr)
 	}
-	l := n.startLookup(host)
-	if allowStale && l != nil && l.isRepeated {
-		if conn, err := n.dialStale(ctx, l, dialAny); conn != nil || err != nil {
-			return conn, err
-		}
-	}
+	return policy(ctx, n.startLookup(host), func(ctx context.Context, ips []string) (net.Conn, error) {
+		addrs := withPort(n.rotateAddrs(ips), port)
+		return DialStaggered(ctx, addrs[:min(len(addrs), MaxDialAddrs)], dial)
+	})
+}
+
+// dialFresh waits for a lookup, and dials the addresses that it has found.
+func (n *Resolver) dialFresh(ctx context.Context, l *lookup, dialAny dialAnyFunc) (net.Conn, error) {
 	ips, err := n.await(ctx, l)
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
 	}
 	conn, err := dialAny(ctx, ips)
 	if err != nil {
-		n.forget(host)
+		n.forget(l.host)
 	}
 	return conn, err
 }

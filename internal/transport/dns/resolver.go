@@ -4,6 +4,7 @@
 // systems, and the first address of a name may belong to a machine that is gone. So a lookup has
 // its own timeout, continues when its caller gives up, and serves the next attempt. The addresses
 // of a name are then dialled concurrently. An address file can take the place of a name.
+// stale.go says which dials may use a name's last addresses while its lookups fail.
 package dns
 
 import (
@@ -80,6 +81,8 @@ type lookup struct {
 	ips        []string
 	err        error
 }
+
+func (l *lookup) hasFound() bool { return l.found.Err() != nil }
 
 func (l *lookup) isDone() bool {
 	select {

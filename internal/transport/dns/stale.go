@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"sync"
@@ -15,50 +16,96 @@ import (
 // addresses of each name (RFC 8767). Only other addresses replace them. "No such host" does not,
 // because a deleted zone or a fallback name server says that of every name.
 //
-// Anybody may have such a stale address by now. So only Redial uses it, for callers that know whom they
-// expect. Whoever asks who is behind a name, as for a bootstrap, uses Dial or Resolve.
+// Anybody may have such a stale address by now, and the name may list more machines. Why that does no harm:
+//
+//  1. Only Redial uses stale addresses. A probe asks who is behind a name, so it uses Dial. A node that
+//     bootstraps or gives up a cell must know all replicas, so it uses Resolve.
+//  2. A dial for a known server first asks who is at the stale address, and names that server to
+//     nobody else (Transport.redialServer).
+//  3. A remote client keeps a stream to a stale address only if that stream leads to the client's own
+//     cell (memberLink.connectOnce). So the address never counts for a move to another cell.
+//  4. A failure at a stale address is reported as the lookup's error, so a stranger's refusal does not
+//     pass for a member's.
 
 // Redial is like Dial, but dials the name's last addresses if the lookup fails or is slow. If it connects
-// to one of those, stale is the lookup's error, and the caller must check who responds. The caller also
-// retries after a failure, because Redial waits only for the first lookup of a name.
-func (n *Resolver) Redial(ctx context.Context, addr string, dial DialFunc) (conn net.Conn, stale, err error) {
-	conn, err = n.dial(ctx, addr, dial, true)
-	for c, ok := conn.(staleConn); ok; c, ok = conn.(staleConn) { // A file and a name in it can both be stale.
-		conn, stale = c.Conn, c.lookupErr
+// to one of those, stale is not nil, and the caller must check who responds. The caller must also retry
+// after a failure, because Redial waits only for the first lookup of a name.
+func (n *Resolver) Redial(ctx context.Context, addr string, dial DialFunc) (conn net.Conn, stale *Stale, err error) {
+	conn, err = n.dialWith(ctx, addr, dial, n.dialFreshOrStale)
+	for s, ok := conn.(*Stale); ok; s, ok = conn.(*Stale) { // A file and a name in it can both be stale.
+		conn, stale = s.Conn, s
 	}
 	return conn, stale, err
 }
 
-// staleConn is a connection to a stale address.
-type staleConn struct {
-	net.Conn
-	lookupErr error
-}
-
-// dialStale dials the addresses from before l, unless l finds addresses first. It then returns neither
-// a connection nor an error. A failure at a stale address says nothing, so the error is the lookup's.
-func (n *Resolver) dialStale(
-	ctx context.Context, l *lookup, dialAny func(context.Context, []string) (net.Conn, error),
-) (net.Conn, error) {
+// dialFreshOrStale gives a lookup dialStagger to find addresses, and then dials the stale ones. If those
+// fail, it does not wait for the lookup, because a dropped query can outlast a lease.
+func (n *Resolver) dialFreshOrStale(ctx context.Context, l *lookup, dialAny dialAnyFunc) (net.Conn, error) {
+	if l == nil || !l.isRepeated {
+		return n.dialFresh(ctx, l, dialAny)
+	}
 	soon, cancel := context.WithDeadline(ctx, l.startedAt.Add(dialStagger))
 	defer cancel()
-	_, lookupErr := n.await(soon, l)
-	if l.found.Err() == nil && len(l.staleIPs) > 0 {
+	_, err := n.await(soon, l)
+	if !l.hasFound() && len(l.staleIPs) > 0 {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		defer context.AfterFunc(l.found, cancel)() // A silent old address must not delay the new one.
-		if isNotFound(lookupErr) {
+		defer context.AfterFunc(l.found, cancel)() // An unreachable old address must not delay the new one.
+		if isNotFound(err) {
 			// Most likely the machine is gone, and the caller has other addresses to try.
 			defer time.AfterFunc(dialStagger*time.Duration(len(l.staleIPs)), cancel).Stop()
 		}
-		if conn, err := dialAny(ctx, l.staleIPs); err == nil {
-			return staleConn{conn, lookupErr}, nil
+		if conn, dialErr := dialAny(ctx, l.staleIPs); dialErr == nil {
+			return &Stale{Conn: conn, cause: lookupError{err, l}, isFile: n.isFile(l.host)}, nil
 		}
 	}
-	if l.found.Err() != nil {
-		return nil, nil
+	if l.hasFound() {
+		return n.dialFresh(ctx, l, dialAny)
 	}
-	return nil, &net.OpError{Op: "dial", Net: "tcp", Err: lookupErr}
+	return nil, &net.OpError{Op: "dial", Net: "tcp", Err: lookupError{err, l}}
+}
+
+// Stale is a connection to a stale address.
+type Stale struct {
+	net.Conn
+	cause  lookupError
+	isFile bool
+}
+
+// Explain turns an error at the stale address into the lookup's error. After a stranger's refusal, a node
+// would otherwise ask for no relay, and a client would blame its secret.
+func (s *Stale) Explain(err error) error {
+	return fmt.Errorf("%w; at its last address: %v", s.cause, err)
+}
+
+// AfterMove calls f if the name's lookup was only slow, and then finds only other addresses. A frozen
+// process or an old cell may still be at the stale address. f must not block.
+func (s *Stale) AfterMove(f func()) {
+	l := s.cause.lookup
+	ip, _, _ := net.SplitHostPort(s.RemoteAddr().String())
+	context.AfterFunc(l.found, func() {
+		if !s.isFile && !slices.Contains(l.ips, ip) {
+			f()
+		}
+	})
+}
+
+// lookupError is why Redial had no fresh addresses. The lookup may still be running.
+type lookupError struct {
+	error
+	lookup *lookup
+}
+
+func (e lookupError) Unwrap() error { return e.error }
+
+// LateResponse takes an error of Redial or Explain, and returns a channel that is closed if the lookup finds
+// addresses after all. The caller should then retry at once. For other errors it returns nil.
+func LateResponse(err error) <-chan struct{} {
+	var e lookupError
+	if !errors.As(err, &e) {
+		return nil
+	}
+	return e.lookup.found.Done()
 }
 
 func isNotFound(err error) bool {
