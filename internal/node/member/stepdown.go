@@ -72,8 +72,8 @@ func (n *Node) stepDownIfBlocked() {
 }
 
 // checkShutOut starts stepDownIfReplaceable each time that a quorum has been shut out for half of
-// blockedTimeout. That is soon enough for the followers to keep their sessions. It takes and returns
-// the start of that wait, which is zero while no quorum is shut out.
+// blockedTimeout. That is usually soon enough for the followers to keep their sessions. It takes and
+// returns the start of that wait, which is zero while no quorum is shut out.
 func (n *Node) checkShutOut(since, now time.Time) time.Time {
 	switch {
 	case n.shutOutQuorum() == nil:
