@@ -37,6 +37,8 @@ func (r *run) inflict(f Fault) {
 		done = r.office(f)
 	case trackClocks:
 		done = r.turnClock(f)
+	case trackDNS:
+		done = r.breakDNS(f)
 	case trackTrial:
 		done = trials[f.Kind](r, f)
 	default:

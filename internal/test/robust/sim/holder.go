@@ -9,7 +9,7 @@ import (
 )
 
 // The long-lived remote clients meet faults of the whole cell, so they may lose their locks. The
-// holder in this file has a healthy cell, and only its own connections and clocks fail.
+// holder in this file has a healthy cell, and only its own connections, lookups and clocks fail.
 
 const (
 	holderHost = "10.0.2.3"
@@ -50,13 +50,22 @@ func (f *fleet) checkRemoteHolder() {
 }
 
 // holdPastFrozenMember fails the test if the holder has to stop because its member freezes.
+// Half of the holders have lost DNS by then.
 func (f *fleet) holdPastFrozenMember(ctx context.Context, c *chubby.Client, m *clientMachine, lease time.Duration) {
 	lock, err := c.Lock(ctx, holderPath)
 	if err != nil {
 		f.fatalf("%v", err)
 	}
 	held := lock.Context()
-	m.freezeMember(f.clientRNG.IntN(4))
+	misses := f.clientRNG.IntN(4)
+	if oneIn(f.clientRNG, 2) {
+		kind := pick(f.clientRNG, dnsKinds...)
+		f.logf("fault: %s, at the holder", kind)
+		f.countEvent("holder without DNS")
+		m.dns.begin(kind)
+		time.Sleep(dnsRetryTime)
+	}
+	m.freezeMember(misses)
 	if time.Sleep(lease + time.Second); held.Err() != nil {
 		f.fatalf("the holder had to stop in a healthy cell: %v", context.Cause(held))
 	}

@@ -14,6 +14,7 @@ import (
 type networkFaults struct {
 	narrowHost atomic.Pointer[string] // the machine whose large messages are lost
 	nameDelay  atomic.Int64           // how long the name service takes for a response, in nanoseconds
+	dns        dnsOutage
 }
 
 // packetBytesMax is the size of the largest write that gets through a network that loses large
@@ -34,6 +35,9 @@ func (m machine) LookupHost(ctx context.Context, host string) (hook.Hosts, error
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
+	}
+	if err := m.faults.dns.query(ctx, host); err != nil {
+		return nil, err
 	}
 	return hook.Hosts{host}, nil
 }

@@ -27,6 +27,7 @@ var trials = map[Kind]func(*run, Fault) bool{
 	Rolling:  (*run).replaceMachines,
 	Loggers:  (*run).hangLoggers,
 	Names:    (*run).delayNameService,
+	NoDNS:    (*run).failOverWithoutDNS,
 	Deploy:   (*run).closeAllAtOnce,
 	Line:     (*run).cutLine,
 	Narrow:   (*run).dropLargePackets,

@@ -49,6 +49,10 @@ func TestBlockedLoggersDoNotStopFailover(t *testing.T) { quietly(t, Loggers, 2) 
 // When DNS lookups take 5 s, a new client still finds the cell and a restarted member soon rejoins.
 func TestSlowDNSDoesNotBlockDialOrRestart(t *testing.T) { quietly(t, Names, 2) }
 
+// While DNS is down, running members and remote clients reconnect, elect a new Raft leader, and keep
+// and move their locks.
+func TestLocksAreKeptAndMovedWithoutDNS(t *testing.T) { quietly(t, NoDNS, 3) }
+
 // A member that cannot reach the Raft leader directly keeps working through the other members.
 func TestMemberWorksWithoutDirectLinkToLeader(t *testing.T) { quietly(t, Line, 2) }
 
