@@ -7,6 +7,7 @@ import (
 
 	"github.com/chubbygo/chubby/internal/protocol/rule"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/transport/dns"
 )
 
 // Machines are replaced, while a program's list of addresses stays the same. So the Client asks a
@@ -28,7 +29,10 @@ const discoverPause = time.Second
 // members. The first requests come sooner than the later ones. The caller holds Backend.mu.
 func (l *memberLink) shouldDiscover() bool {
 	n := l.dialFailures
-	return !l.retired && (n == 8 || n == 24 || n > 0 && n%discoverEveryFailures == 0)
+	// If the name was deleted, dials to its last address fail slowly. Before the eighth has failed, the
+	// other machines may have been replaced too.
+	isEarly := n < 8 && n%2 == 0 && dns.LateResponse(l.err) != nil
+	return !l.retired && (isEarly || n == 8 || n == 24 || n > 0 && n%discoverEveryFailures == 0)
 }
 
 // startDiscovery runs discoverMembers in a goroutine, unless one is running. It reports whether it

@@ -30,18 +30,22 @@ func (t *Transport) redialServer(ctx context.Context, addr string, id raft.Serve
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stale.AfterMove(cancel)
-	if err := t.checkServerAt(ctx, t.dial, conn.RemoteAddr().String(), id); err != nil {
-		_ = conn.Close()
-		return nil, stale.Explain(err)
+	if err = t.checkServerAt(ctx, conn.RemoteAddr().String(), id); err == nil {
+		return conn, nil
 	}
-	return conn, nil
+	_ = conn.Close()
+	var stalled stalledHandshakeError
+	if errors.As(err, &stalled) { // RunsUnreached needs this sign of a wrong MTU.
+		return nil, stalledHandshakeError{stale.Explain(err), stalled.addr}
+	}
+	return nil, stale.Explain(err)
 }
 
 // checkServerAt returns an error unless the server id responds at addr. It needs its own connection, whose
 // hello names no server. A hello for id would stop an unrelated lone node with the same node ID, whatever
 // that node's release; see OnDialedByOtherCell.
-func (t *Transport) checkServerAt(ctx context.Context, dial dns.DialFunc, addr string, id raft.ServerID) error {
-	s, err := t.openStreamWith(ctx, dial, addr, wire.Found, "")
+func (t *Transport) checkServerAt(ctx context.Context, addr string, id raft.ServerID) error {
+	s, err := t.openStreamWith(ctx, t.withDialTimeout(t.cfg.Network.Dial), addr, wire.Found, "")
 	if err != nil {
 		return err
 	}

@@ -31,7 +31,13 @@ func (n *Resolver) dialWith(ctx context.Context, addr string, dial DialFunc, pol
 			return n.dialWith(ctx, target, dial, policy)
 		}
 		return policy(ctx, n.startLookup(addr), func(ctx context.Context, targets []string) (net.Conn, error) {
-			return DialStaggered(ctx, pickTargets(targets), dialTarget)
+			targets = pickTargets(targets)
+			for _, target := range targets { // The next dial may need the other names while DNS is down.
+				if host, _, ok := n.splitHostName(target); ok {
+					n.startLookup(host)
+				}
+			}
+			return DialStaggered(ctx, targets, dialTarget)
 		})
 	}
 	host, port, ok := n.splitHostName(addr)
