@@ -26,10 +26,11 @@ restart() { kubectl rollout restart deployment/orders && rolls_out; }
 # placed PODS MACHINES waits until only so many pods are left, and checks how many machines they use.
 placed() { await 120 ready_pods "$1" && [ "$(machines | sort -u | wc -l)" = "$2" ]; }
 
+# containers POD... prints the container IDs of these pods, or of all pods if none is named.
+containers() { kubectl get pods "$@" --no-headers -o 'custom-columns=:.status.containerStatuses[0].containerID' | cut -d/ -f3; }
+
 # crash POD... kills the processes of these pods at the same moment.
-crash() {
-	"$cluster" kill $(kubectl get pods "$@" --no-headers -o 'custom-columns=:.status.containerStatuses[0].containerID' | cut -d/ -f3)
-}
+crash() { "$cluster" kill $(containers "$@"); }
 
 # stalls checks that a rollout replaces none of $old_pods, and that their cell still works.
 stalls() {

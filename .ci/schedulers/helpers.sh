@@ -67,7 +67,9 @@ kept_key() {
 }
 has_key() { [ "$(chubby get /key)" = "before $fault" ]; }
 
-crash() { kill -9 "$@"; await 60 exited "$@"; }
+# crash ID... freezes all these processes before it kills any. Otherwise the second follower could live
+# long enough to confirm the removal of the first, and the Raft leader would keep its quorum.
+crash() { kill -STOP "$@"; kill -9 "$@"; await 60 exited "$@"; }
 fault_crash() { crash "$leader"; kept_key; }
 
 # partition CONDITION... cuts the followers' nodes off from the Raft leader and the scheduler. It heals
