@@ -68,6 +68,20 @@ responses() { awk -v since="${1:-$since}" '$1 > since' "$dir/responses"; }
 served_since() { responses "$1" | grep ' order '; }
 kept_data() { responses 0 | awk '$2 == "order" {if ($3 <= last) {print "repeated:", $0; bad = 1}; last = $3} END {exit bad}'; }
 
+# create_volumes stands in for a storage driver. No volume is used twice.
+create_volumes() {
+	for volume in node{1,2,3}-$namespace-{a,b,c,d}; do
+		mkdir "$KUBE_DIR/run/${volume%%-*}/lib/$volume"
+		cat <<-END
+			---
+			{apiVersion: v1, kind: PersistentVolume, metadata: {name: $volume}, spec: {
+			storageClassName: local, capacity: {storage: 2Gi}, accessModes: [ReadWriteOnce], local: {path: /var/lib/$volume},
+			nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [
+			{key: kubernetes.io/hostname, operator: In, values: [${volume%%-*}]}]}]}}}}
+		END
+	done | kubectl apply -f -
+}
+
 create_namespace() {
 	kubectl create namespace "$1"
 	namespaces+=("$1")
