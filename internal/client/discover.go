@@ -32,7 +32,8 @@ func (l *memberLink) shouldDiscover() bool {
 	// If the name was deleted, dials to its last address fail slowly. Before the eighth has failed, the
 	// other machines may have been replaced too.
 	isEarly := n < 8 && n%2 == 0 && dns.LateResponse(l.err) != nil
-	return !l.retired && (isEarly || n == 8 || n == 24 || n > 0 && n%discoverEveryFailures == 0)
+	// An early request can retire the address before its replacement has joined, so the eighth failure always counts.
+	return n == 8 || !l.retired && (isEarly || n == 24 || n > 0 && n%discoverEveryFailures == 0)
 }
 
 // startDiscovery runs discoverMembers in a goroutine, unless one is running. It reports whether it

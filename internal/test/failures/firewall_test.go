@@ -107,7 +107,7 @@ func (c *firewalled) transfer(to string) {
 	c.t.Helper()
 	var err error
 	for range 5 {
-		err = c.Leader().TransferLeadership(c.t.Context(), to) // It fails if that member leads already.
+		err = c.Leader().TransferLeadership(c.t.Context(), to)
 		time.Sleep(3 * time.Second)
 		if c.Leader().Status().ID == to {
 			return
