@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -60,6 +61,7 @@ func (t *Transport) checkServerAt(ctx context.Context, addr string, id raft.Serv
 type Redial struct {
 	t     *Transport
 	stale *dns.Stale
+	moved atomic.Bool
 }
 
 // NewRedial returns an attempt whose caller must check the member's cell if IsStale reports true.
@@ -73,13 +75,19 @@ func (r *Redial) DialClient(ctx context.Context, addr string, race *HandshakeRac
 func (r *Redial) dial(ctx context.Context, addr string) (conn net.Conn, err error) {
 	conn, r.stale, err = r.t.resolver.Redial(ctx, addr, r.t.withDialTimeout(r.t.cfg.Network.Dial))
 	if r.IsStale() {
-		r.stale.AfterMove(func() { _ = conn.Close() })
+		r.stale.AfterMove(func() {
+			r.moved.Store(true)
+			_ = conn.Close()
+		})
 	}
 	return conn, err
 }
 
 // IsStale reports whether the attempt has connected to a stale address.
 func (r *Redial) IsStale() bool { return r.stale != nil }
+
+// HasMoved reports whether the connection was closed because a slow lookup has found only other addresses.
+func (r *Redial) HasMoved() bool { return r.moved.Load() }
 
 // Explain returns what to report for an error of the attempt; see [dns.Stale.Explain].
 func (r *Redial) Explain(err error) error {
