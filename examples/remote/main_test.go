@@ -40,6 +40,7 @@ func start(t *testing.T, member, name string) replica {
 	r.stop = func() {
 		cancel()
 		running.Wait()
+		http.DefaultClient.CloseIdleConnections() // A later replica may get the same port.
 	}
 	t.Cleanup(r.stop)
 	return r
