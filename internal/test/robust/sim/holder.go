@@ -14,6 +14,9 @@ import (
 const (
 	holderHost = "10.0.2.3"
 	holderPath = "/held"
+	// After "no such host", docs/guarantees.md promises nothing for a round trip above 250 ms. The
+	// simulated network needs a part of that time.
+	maxDialToDeletedName = 200 * time.Millisecond
 )
 
 // checkRemoteHolder runs a remote client with one address and slow dials against the healthy cell.
@@ -60,7 +63,10 @@ func (f *fleet) holdPastFrozenMember(ctx context.Context, c *chubby.Client, m *c
 	misses := f.clientRNG.IntN(4)
 	if oneIn(f.clientRNG, 2) {
 		kind := pick(f.clientRNG, dnsKinds...)
-		f.logf("fault: %s, at the holder", kind)
+		if kind == NoSuchHost && m.dialTime > maxDialToDeletedName {
+			kind = DNSRefused
+		}
+		f.logf("fault: %s, at the holder, whose dials take %v", kind, m.dialTime)
 		f.countEvent("holder without DNS")
 		m.dns.begin(kind)
 		time.Sleep(dnsRetryTime)
