@@ -50,3 +50,31 @@ func TestReplaceMemberSucceedsWhenOvertaken(t *testing.T) {
 		}
 	})
 }
+
+// AddVoter and AddNonvoter succeed if the node's own request admits it while the Raft leader still dials it.
+func TestAddMemberSucceedsWhenOvertaken(t *testing.T) {
+	for _, nonvoter := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			var isSlow atomic.Bool
+			cell := chubbytest.NewCell(t, 1, func(o *chubby.Options) { o.Network = overtakenDials{o.Network, &isSlow} })
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			add := cell.Leader().AddVoter
+			if nonvoter {
+				add = cell.Leader().AddNonvoter
+			}
+			isSlow.Store(true)
+			added := make(chan error, 1)
+			cell.Add(func(o *chubby.Options) {
+				o.Nonvoter = nonvoter
+				id, addr := o.ID, o.Listen
+				go func() { added <- add(ctx, id, addr) }()
+				synctest.Wait()
+				isSlow.Store(false)
+			})
+			if err := <-added; err != nil {
+				t.Errorf("Nonvoter %t: %v", nonvoter, err)
+			}
+		})
+	}
+}
