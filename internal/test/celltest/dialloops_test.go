@@ -81,6 +81,7 @@ func TestStartOfLoopsObeysMaxRetries(t *testing.T) {
 		defer cancel()
 		errs := make(map[string]error)
 		for name, loop := range loopsOn(ctx, client, "/key") {
+			errs[name] = nil // A loop must not end silently.
 			for _, err := range loop {
 				errs[name] = err
 			}
