@@ -15,6 +15,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/chubbygo/chubby/examples/internal/freeaddr"
 )
 
 // parentEnv makes this test program the whole show, on the ports it holds.
@@ -30,7 +32,7 @@ func TestMain(m *testing.M) {
 		err = os.WriteFile(mark, nil, 0o600)
 		err = errors.Join(err, runNode(os.Getenv(nodeEnv), os.Stdin, os.Stdout), os.Remove(mark))
 	case os.Getenv(parentEnv) != "":
-		err = run(context.Background(), os.Stdout, strings.Split(os.Getenv(parentEnv), ","), false, false)
+		err = run(context.Background(), writerFunc(printUntilElected), strings.Split(os.Getenv(parentEnv), ","), false, false)
 	default:
 		os.Exit(m.Run())
 	}
@@ -40,17 +42,22 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// freePorts returns three ports that nobody has at the moment.
+// printUntilElected prints the parent's output, and blocks after the first election until standard input ends.
+// Otherwise the parent could kill the elected node before the test kills the parent, and that node's file would stay.
+func printUntilElected(p []byte) (int, error) {
+	n, err := os.Stdout.Write(p)
+	if err == nil && bytes.Contains(p, []byte("is elected")) {
+		_, err = io.Copy(io.Discard, os.Stdin)
+	}
+	return n, err
+}
+
+// freePorts returns three ports that stay free until the nodes listen on them.
 func freePorts(t *testing.T) []string {
 	t.Helper()
 	var ports []string
 	for range 3 {
-		l, err := net.Listen("tcp", "localhost:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer l.Close() // after all are chosen, so that they differ
-		_, port, err := net.SplitHostPort(l.Addr().String())
+		_, port, err := net.SplitHostPort(freeaddr.New(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -190,6 +197,11 @@ func TestParentDies(t *testing.T) {
 	}
 	parent := exec.Command(self)
 	parent.Env = append(os.Environ(), parentEnv+"="+strings.Join(ports, ","))
+	parent.Stderr = os.Stderr // shows why the example failed, if it does
+	// The pipe stays open until Wait, so the parent blocks in printUntilElected.
+	if _, err := parent.StdinPipe(); err != nil {
+		t.Fatal(err)
+	}
 	out, err := parent.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
