@@ -28,19 +28,26 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/internal/hook"
 	"github.com/chubbygo/chubby/internal/test/memnet"
+	"github.com/chubbygo/chubby/internal/test/ports"
 )
 
-// freePeers gives n addresses on the loopback that were free a moment ago.
+// freePeers returns n free loopback addresses. Another test could choose one of them while its node
+// is not listening, so the test reserves each by holding the UDP port with the same number.
 func freePeers(t *testing.T, n int) map[string]string {
 	t.Helper()
 	peers := make(map[string]string)
-	for i := range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
+	for try := 0; len(peers) < n; try++ {
+		if try == 1000 {
+			t.Fatal("no port is free")
+		}
+		addrs, err := ports.FreeAddrs(1)
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer l.Close()
-		peers[fmt.Sprint("n", i)] = l.Addr().String()
+		if reservation, err := net.ListenPacket("udp", addrs[0]); err == nil {
+			t.Cleanup(func() { reservation.Close() })
+			peers[fmt.Sprint("n", len(peers))] = addrs[0]
+		}
 	}
 	return peers
 }
@@ -344,7 +351,12 @@ func TestWipedDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer n.Close()
-	err = n.WaitReady(within(t, time.Second))
+	// Only a Raft leader refuses the node, and the other members may have to elect one first.
+	for limit := within(t, time.Minute); limit.Err() == nil; {
+		if err = n.WaitReady(within(t, time.Second)); err == nil || errors.Is(err, chubby.ErrWrongCell) {
+			break
+		}
+	}
 	if !errors.Is(err, chubby.ErrWrongCell) || !strings.Contains(err.Error(), "chubby replace n0") {
 		t.Errorf("WaitReady: %v", err)
 	}

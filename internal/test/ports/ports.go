@@ -1,4 +1,4 @@
-// Package ports finds free ports for the servers of benchmarks.
+// Package ports finds free ports for the servers of tests and benchmarks.
 package ports
 
 import (
