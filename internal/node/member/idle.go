@@ -105,6 +105,8 @@ func (n *Node) followerTimeouts() (heartbeat, election time.Duration) {
 	heartbeat, election = n.timeouts()
 	if n.isNonvoter() {
 		heartbeat += n.idleInterval()
+	} else if _, leader := n.raft.Load().LeaderWithID(); leader == "" {
+		heartbeat = max(heartbeat, n.leaderlessTimeout())
 	}
 	return heartbeat, max(election, heartbeat)
 }
