@@ -15,10 +15,15 @@ import (
 // through a relay other than the Raft leader. If both fail, it returns the direct route's error. It
 // records nothing, so a failed check changes no route. Call it only after Attach.
 func (t *Transport) CheckDial(ctx context.Context, id raft.ServerID) error {
-	p := t.peer(id, "")
-	_, directErr := p.findAddr(ctx)
-	if directErr == nil {
-		return nil
+	p, directErr, metNamesake := t.peer(id, ""), errors.New("no address is known"), false
+	for _, addr := range p.addrs() {
+		if directErr = t.checkServerAt(ctx, p.dial, addr, id); directErr == nil {
+			return nil
+		}
+		metNamesake = metNamesake || errors.Is(directErr, errNamesake)
+	}
+	if metNamesake { // A relay's hello names the server, and could stop that node; see checkServerAt.
+		return directErr
 	}
 	_, leader := t.raft().LeaderWithID()
 	relays := slices.DeleteFunc(t.relayCandidates(id), func(by string) bool { return by == string(leader) })

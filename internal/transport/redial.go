@@ -31,7 +31,7 @@ func (t *Transport) redialServer(ctx context.Context, addr string, id raft.Serve
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stale.AfterMove(cancel)
-	if err = t.checkServerAt(ctx, conn.RemoteAddr().String(), id); err == nil {
+	if err = t.checkServerAt(ctx, t.withDialTimeout(t.cfg.Network.Dial), conn.RemoteAddr().String(), id); err == nil {
 		return conn, nil
 	}
 	_ = conn.Close()
@@ -45,17 +45,24 @@ func (t *Transport) redialServer(ctx context.Context, addr string, id raft.Serve
 // checkServerAt returns an error unless the server id responds at addr. It needs its own connection, whose
 // hello names no server. A hello for id would stop an unrelated lone node with the same node ID, whatever
 // that node's release; see OnDialedByOtherCell.
-func (t *Transport) checkServerAt(ctx context.Context, addr string, id raft.ServerID) error {
-	s, err := t.openStreamWith(ctx, t.withDialTimeout(t.cfg.Network.Dial), addr, wire.Found, "")
+func (t *Transport) checkServerAt(ctx context.Context, dial dns.DialFunc, addr string, id raft.ServerID) error {
+	s, err := t.openStreamWith(ctx, dial, addr, wire.Found, "")
 	if err != nil {
 		return err
 	}
 	s.Fail(net.ErrClosed)
 	if s.peer.Server != id {
-		return fmt.Errorf("%w: %s responded, not %s", fault.ErrWrongCell, s.peer.Server, id)
+		wrong := fault.ErrWrongCell
+		if s.peer.ID == NodeID(id) {
+			wrong = errNamesake
+		}
+		return fmt.Errorf("%w: %s responded, not %s", wrong, s.peer.Server, id)
 	}
 	return nil
 }
+
+// errNamesake is ErrWrongCell for another server with the same node ID.
+var errNamesake = fmt.Errorf("%w", fault.ErrWrongCell)
 
 // Redial is one attempt of a remote client to connect, which may use a stale address.
 type Redial struct {

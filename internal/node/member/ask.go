@@ -52,8 +52,6 @@ func (n *Node) AskLeader(ctx context.Context, q *wire.MemberCall) (*wire.MemberA
 		switch {
 		case err == nil:
 			return a, nil
-		case n.Stopped():
-			return fail(n.StopCause())
 		case errors.As(err, &older):
 			return fail(err)
 		case errors.Is(err, fault.ErrUncertain):
@@ -66,6 +64,8 @@ func (n *Node) AskLeader(ctx context.Context, q *wire.MemberCall) (*wire.MemberA
 		case r.term == nil && errors.Is(err, transport.ErrNotSent): // the call did not reach the leader
 		case r.term == nil && !errors.As(err, &remote):
 			offered = true // the stream broke, or the leader did not respond in time
+		case n.Stopped():
+			return fail(n.StopCause())
 		case offered && errors.Is(err, fault.ErrConflict) && ctx.Err() == nil:
 			// The change that is under way may be an earlier attempt of this call.
 		case ctx.Err() != nil:
