@@ -8,8 +8,9 @@ import (
 	"testing"
 )
 
-// current gives tests the node's newest incarnation.
-func (n *Node) current() *incarnation { return n.engine.(*engine).current() }
+// incarnationOf returns the node's newest incarnation. As a method of Node, it would make every
+// package that these tests import compile the engine's generic types.
+func incarnationOf(n *Node) *incarnation { return n.engine.(*engine).current() }
 
 // A package that uses the exported types compiles none of the engine's generic types; see opaqueEngine.
 func TestImportersDoNotCompileEngine(t *testing.T) {

@@ -42,6 +42,9 @@ func TestMain(m *testing.M) {
 	defer os.RemoveAll(home)
 	os.Setenv("HOME", home)
 
+	// On Linux, package os forks once without the ForkLock on which freeAddr relies. Let it do so now.
+	_, _ = os.FindProcess(os.Getpid())
+
 	// The parallel tests mostly wait for leases and elections. The flag -parallel overrides this.
 	if err := flag.Set("test.parallel", "4"); err != nil {
 		panic(err)
