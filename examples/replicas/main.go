@@ -32,6 +32,7 @@ func main() {
 	if len(os.Args) != 2 || peers[os.Args[1]] == "" {
 		log.Fatal("usage: replicas a|b|c")
 	}
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // keep running if the log's reader exits
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := run(ctx, os.Args[1], peers, ".", os.Stdout); err != nil && !errors.Is(err, context.Canceled) {
