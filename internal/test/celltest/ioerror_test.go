@@ -30,10 +30,18 @@ const lifeFile = "life"
 // ioErrorWant the error.
 const ioErrorDir, ioErrorWant = "CHUBBY_IOERROR", "CHUBBY_IOERROR_WANT"
 
+// ioFault is a way in which the calls of a process on its files fail.
+type ioFault struct {
+	errno     syscall.Errno
+	affects   func(*iotrace.Call) bool // the calls that can fail in this way
+	maxBurst  int                      // how many of those calls fail in a row, at most
+	keepsData bool                     // the failed call takes effect nevertheless
+}
+
 // TestIOErrors has a process open a node, write, take a snapshot, close, and do it again, and lets
 // its n-th call on a file fail. Whatever n is, the node refuses or stops with that error, or lives
-// with it; it opens again in the same process; and in the end everything is there that was
-// acknowledged. With -long n is every number there is, else a few.
+// with it. The same process then opens the node again, writes more, and exits without Close. In the
+// end everything is there that was acknowledged. With -long n is every number there is, else a few.
 func TestIOErrors(t *testing.T) {
 	slow.SkipUnlessEnabled(t)
 	if dir := os.Getenv(ioErrorDir); dir != "" {
@@ -42,26 +50,41 @@ func TestIOErrors(t *testing.T) {
 	if testing.Short() {
 		t.Skip("many processes")
 	}
-	shelf, err := filepath.EvalSymlinks(diskShelf(t))
+	t.Run("one error", func(t *testing.T) {
+		anyCall := func(*iotrace.Call) bool { return true }
+		sweepIOErrors(t, diskShelf(t), ioFault{errno: syscall.EIO, affects: anyCall, maxBurst: 1})
+	})
+	t.Run("full disk", func(t *testing.T) {
+		needsSpace := func(c *iotrace.Call) bool { return takesSpace(c.Op) }
+		sweepIOErrors(t, diskShelf(t), ioFault{errno: syscall.ENOSPC, affects: needsSpace, maxBurst: 3})
+	})
+	// This case avoids tmpfs, because only on ext4 and XFS does one call both write and sync.
+	t.Run("failed sync keeps its data", func(t *testing.T) {
+		syncs := func(c *iotrace.Call) bool { return c.Op == iotrace.Sync || c.Synced }
+		sweepIOErrors(t, t.TempDir(), ioFault{errno: syscall.EIO, affects: syncs, maxBurst: 1, keepsData: true})
+	})
+}
+
+// sweepIOErrors runs a process in shelf for each chosen n, and lets the fault begin at the n-th call
+// that it can affect.
+func sweepIOErrors(t *testing.T, shelf string, f ioFault) {
+	shelf, err := filepath.EvalSymlinks(shelf)
 	if err != nil {
 		t.Fatal(err)
 	}
-	run := func(n int, errno syscall.Errno, burst int) (calls int, hit *iotrace.Call, stopped bool, err error) {
-		failed := 0
-		stopped, err = runWithErrors(t, filepath.Join(shelf, fmt.Sprintf("%d.%d", errno, n)), errno, func(i int, c *iotrace.Call) bool {
-			calls = i
-			if n == 0 || i < n || failed == burst || errno == syscall.ENOSPC && !takesSpace(c.Op) {
+	run := func(n, burst int) (calls int, hit *iotrace.Call, stopped bool, err error) {
+		stopped, err = runWithErrors(t, filepath.Join(shelf, fmt.Sprint(n)), f.errno, f.keepsData, func(c *iotrace.Call) bool {
+			if !f.affects(c) {
 				return false
 			}
-			failed++
-			if hit == nil {
+			if calls++; calls == n {
 				hit = c
 			}
-			return true
+			return n <= calls && calls < n+burst
 		})
 		return calls, hit, stopped, err
 	}
-	total, _, stopped, err := run(0, 0, 0)
+	total, _, stopped, err := run(0, 0)
 	if errors.Is(err, errors.ErrUnsupported) {
 		t.Skip(err)
 	}
@@ -79,27 +102,25 @@ func TestIOErrors(t *testing.T) {
 	var workers sync.WaitGroup
 	places := make(chan struct{}, 2*runtime.GOMAXPROCS(0))
 	for n := 1 + int(*placeSeed)%step; n <= total; n += step {
-		// One error, or a disk that is full for a while.
-		for errno, burst := range map[syscall.Errno]int{syscall.EIO: 1, syscall.ENOSPC: 1 + n%3} {
-			places <- struct{}{}
-			workers.Go(func() {
-				defer func() { <-places }()
-				_, hit, stopped, err := run(n, errno, burst)
-				mu.Lock()
-				defer mu.Unlock()
-				if hit != nil {
-					hits[hit.Name]++
-				} else {
-					hit = new(iotrace.Call)
-				}
-				if stopped {
-					stops++
-				}
-				if err != nil {
-					t.Errorf("call %d (%s %s) fails with %v, %d times: %v", n, hit.Name, hit.Path, errno, burst, err)
-				}
-			})
-		}
+		places <- struct{}{}
+		workers.Go(func() {
+			defer func() { <-places }()
+			burst := 1 + n%f.maxBurst
+			_, hit, stopped, err := run(n, burst)
+			mu.Lock()
+			defer mu.Unlock()
+			if hit != nil {
+				hits[hit.Name]++
+			} else {
+				hit = new(iotrace.Call)
+			}
+			if stopped {
+				stops++
+			}
+			if err != nil {
+				t.Errorf("call %d (%s %s) fails with %v, %d times: %v", n, hit.Name, hit.Path, f.errno, burst, err)
+			}
+		})
 	}
 	workers.Wait()
 	t.Logf("%d calls, errors in %v, %d of them stopped a node or an Open", total, hits, stops)
@@ -119,7 +140,7 @@ func TestReadOnlyDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	life := 0
-	refused, err := runWithErrors(t, filepath.Join(shelf, "x"), syscall.EROFS, func(_ int, c *iotrace.Call) bool {
+	refused, err := runWithErrors(t, filepath.Join(shelf, "x"), syscall.EROFS, false, func(c *iotrace.Call) bool {
 		if c.Path == lifeFile {
 			life++
 		}
@@ -135,7 +156,7 @@ func TestReadOnlyDirectory(t *testing.T) {
 
 // runWithErrors runs liveWithErrors in a directory of its own, where calls fail with errno if fails
 // says so, and looks at what is left. It reports whether a node stopped or an Open was refused.
-func runWithErrors(t *testing.T, dir string, errno syscall.Errno, fails func(i int, c *iotrace.Call) bool) (stopped bool, err error) {
+func runWithErrors(t *testing.T, dir string, errno syscall.Errno, keepsData bool, fails func(*iotrace.Call) bool) (stopped bool, err error) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return false, err
 	}
@@ -143,10 +164,10 @@ func runWithErrors(t *testing.T, dir string, errno syscall.Errno, fails func(i i
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	r, err := iotrace.Run(ctx, iotrace.Config{
-		Args: []string{os.Args[0], "-test.run=^TestIOErrors$"}, Dir: dir, Looks: true,
+		Args: []string{os.Args[0], "-test.run=^TestIOErrors$"}, Dir: dir, Looks: true, FailAfter: keepsData,
 		Env: append(os.Environ(), ioErrorDir+"="+dir, fmt.Sprint(ioErrorWant, "=", int(errno))),
-		Fault: func(i int, c *iotrace.Call) syscall.Errno {
-			if fails(i, c) {
+		Fault: func(_ int, c *iotrace.Call) syscall.Errno {
+			if fails(c) {
 				return errno
 			}
 			return 0
@@ -209,17 +230,23 @@ func liveWithErrors(dir string) {
 		}
 		say(word, err)
 	}
+	closeNode := func(n *chubby.Node) {
+		if err := n.Close(); err != nil {
+			say("wrong", "Close: ", err)
+		}
+	}
 	number := 0
-	live := func() {
+	// live opens the node and writes. If that works, it returns the open node.
+	live := func(writes int) *chubby.Node {
 		_, _ = os.ReadFile(filepath.Join(dir, lifeFile))
 		n, err := chubby.Open(placeOptions(filepath.Join(dir, "a", "b")))
 		if err != nil {
 			judge("refused", err)
-			return
+			return nil
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		for range 10 {
+		for range writes {
 			number++
 			path, value := fmt.Sprint("/", number), strings.Repeat(fmt.Sprint(number, ";"), 3000)
 			if _, err = n.Set(ctx, path, []byte(value)); err != nil {
@@ -227,20 +254,33 @@ func liveWithErrors(dir string) {
 			}
 			say("ack", path, " ", value)
 		}
-		if err != nil && ctx.Err() != nil {
+		switch {
+		case err == nil:
+			return n
+		case ctx.Err() != nil:
 			say("wrong", "the node neither works nor stops: ", err)
-		} else if err != nil {
+		default:
 			<-n.Done()
 			judge("stopped", n.Err())
 		}
-		if err := n.Close(); err != nil {
-			say("wrong", "Close: ", err)
+		closeNode(n)
+		return nil
+	}
+	for range 3 {
+		n := live(10)
+		if n == nil {
+			break
+		}
+		closeNode(n)
+	}
+	// The last life follows the failure directly and is short, because further lives and writes would
+	// overwrite what the failure has left in the journal. It ends without Close.
+	for range 4 { // the errors are over by the last attempt
+		if live(2) != nil {
+			say("end")
+			break
 		}
 	}
-	for range 4 { // the errors are over by the last one, for which there is always something left
-		live()
-	}
-	say("end")
 	os.Exit(0)
 }
 

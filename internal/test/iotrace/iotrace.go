@@ -51,7 +51,10 @@ type Config struct {
 	// Fault, if not nil, is called before each call except a Mark. n counts the calls from 1. If
 	// Fault returns an error number other than 0, the call is skipped and fails with that error.
 	Fault func(n int, c *Call) syscall.Errno
-	Looks bool // also record and count read-only calls
+	// FailAfter lets a failing call take effect instead of skipping it, as a disk may keep the data
+	// of a sync that it reports as failed.
+	FailAfter bool
+	Looks     bool // also record and count read-only calls
 }
 
 // Result is what a program did.
