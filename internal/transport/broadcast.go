@@ -6,10 +6,22 @@ import (
 	"time"
 )
 
+// atomicTime is a time that goroutines share. Unlike a Unix timestamp it keeps the reading of the
+// monotonic clock, so a jump of the wall clock changes no comparison.
+type atomicTime struct{ value atomic.Value }
+
+func (a *atomicTime) Store(t time.Time) { a.value.Store(t) }
+
+// Load returns the zero time before the first Store.
+func (a *atomicTime) Load() time.Time {
+	t, _ := a.value.Load().(time.Time)
+	return t
+}
+
 // broadcast wakes all goroutines that wait for an event, each time the event happens. The zero
 // value is ready to use.
 type broadcast struct {
-	firedAt atomic.Int64 // when the event last happened, in Unix nanoseconds
+	firedAt atomicTime // when the event last happened
 	mu      sync.Mutex
 	c       chan struct{} // closed at the next event; nil while no goroutine waits
 }
@@ -25,7 +37,7 @@ func (b *broadcast) next() <-chan struct{} {
 }
 
 func (b *broadcast) fire() {
-	b.firedAt.Store(time.Now().UnixNano())
+	b.firedAt.Store(time.Now())
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.c != nil {
