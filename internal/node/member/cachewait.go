@@ -19,6 +19,14 @@ func (p *proposer) setAside(b *batch, list []*proposal, term *leadership.Term) {
 	waiting := make([]leadership.Admission, 0, len(list))
 	var full []*proposal
 	p.mu.Lock()
+	if p.mu.route.term != term { // The term has ended since b was taken, so nobody would resume them.
+		p.mu.Unlock()
+		for _, x := range list {
+			x.admission.End()
+			x.complete(wire.Refused, nil)
+		}
+		return
+	}
 	most := max(p.node.opts.Limits.PendingCommands/cacheWaitShare, 1)
 	for _, x := range list {
 		if !x.urgent && len(p.mu.cacheWait) >= most {
