@@ -51,6 +51,8 @@ type Member interface {
 	// HasShortLease reports whether a session needs this node to notice a broken stream as early as
 	// possible. It must not block.
 	HasShortLease() bool
+	// CountRefusedClient is called when there is no room for a remote client. It must not block.
+	CountRefusedClient()
 }
 
 // Clients serves remote clients. *server.Clients implements it.
@@ -90,4 +92,5 @@ func (noNode) Synced(commit uint64) uint64   { return commit }
 func (noNode) ReportBrokenStream(raft.ServerID) {}
 func (noNode) StopOnOverwrite(uint64)           {}
 func (noNode) AcceptsSlowHeartbeats() bool      { return false }
+func (noNode) CountRefusedClient()              {}
 func (noNode) HasShortLease() bool              { return false }

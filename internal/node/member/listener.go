@@ -20,7 +20,7 @@ type Listener interface {
 	// Wrote is called on the Raft leader for each entry with commands that the leader has committed.
 	Wrote(commands int, took time.Duration)
 	// Failed is called with the error of each command that failed on its way into the log,
-	// and of each watch for which there was no room.
+	// and of each watch or remote client for which there was no room.
 	Failed(error)
 }
 
