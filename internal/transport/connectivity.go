@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 
@@ -15,14 +16,15 @@ import (
 // through a relay other than the Raft leader. If both fail, it returns the direct route's error. It
 // records nothing, so a failed check changes no route. Call it only after Attach.
 func (t *Transport) CheckDial(ctx context.Context, id raft.ServerID) error {
-	p, directErr, metNamesake := t.peer(id, ""), errors.New("no address is known"), false
+	p, metNamesake := t.peer(id, ""), false
+	directErr := fmt.Errorf("no address of %s is known", id)
 	for _, addr := range p.addrs() {
 		if directErr = t.checkServerAt(ctx, p.dial, addr, id); directErr == nil {
 			return nil
 		}
 		metNamesake = metNamesake || errors.Is(directErr, errNamesake)
 	}
-	if metNamesake { // A relay's hello names the server, and could stop that node; see checkServerAt.
+	if metNamesake { // A relay's hello names the server, and could stop the namesake; see checkServerAt.
 		return directErr
 	}
 	_, leader := t.raft().LeaderWithID()

@@ -61,7 +61,7 @@ func (t *Transport) checkServerAt(ctx context.Context, dial dns.DialFunc, addr s
 	return nil
 }
 
-// errNamesake is ErrWrongCell for another server with the same node ID.
+// errNamesake means that another server with the same node ID has responded. It reads as ErrWrongCell.
 var errNamesake = fmt.Errorf("%w", fault.ErrWrongCell)
 
 // Redial is one attempt of a remote client to connect, which may use a stale address.

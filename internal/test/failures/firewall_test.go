@@ -80,10 +80,10 @@ func runFirewalled(t *testing.T, size int, f func(*testing.T, *firewalled), opts
 		c := &firewalled{t: t}
 		c.failDials(noFault)
 		defer c.failDials(noFault)
-		c.Cell = chubbytest.NewCell(t, size, append(opts, func(o *chubby.Options) {
+		c.Cell = chubbytest.NewCell(t, size, append([]func(*chubby.Options){func(o *chubby.Options) {
 			host := o.Network.(*memnet.Host)
 			c.net, o.Network = host.Net(), firewalledHost{host, o.ID, c}
-		})...)
+		}}, opts...)...)
 		c.transfer("n0")
 		f(t, c)
 	})
