@@ -110,7 +110,7 @@ func TestAuditFollower(t *testing.T) {
 // The cell leader has another state than its followers. Somebody else leads before it stops.
 func TestAuditLeader(t *testing.T) {
 	t.Parallel()
-	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+	inIdleAndBusyCell(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		i := cell.Index(cell.Leader())
 		diverge(t, cell, i)
 		mark := nextMark(t, cell)

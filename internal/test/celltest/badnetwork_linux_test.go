@@ -90,7 +90,7 @@ func TestLeaderWithBadMTUStepsDownOnLinux(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			at := new(atomic.Pointer[string])
-			inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+			inIdleAndBusyCell(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 				leader := cell.Leader()
 				id, other := leader.Status().ID, cell.Node(others(3, cell.Index(leader))[0])
 				mustSet(t, other, "/small", "0")

@@ -334,7 +334,7 @@ func TestFastGetAfterRestart(t *testing.T) {
 // A leader that closes hands over instead of leaving the others to find out.
 func TestCloseHandsOver(t *testing.T) {
 	t.Parallel()
-	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+	inIdleAndBusyCell(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustSet(t, cell.Node(0), "/x", "1")
 		for range 3 {
 			old := cell.Index(cell.Leader())

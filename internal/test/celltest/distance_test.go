@@ -13,44 +13,51 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/test/inspect"
+	"github.com/chubbygo/chubby/internal/test/writeload"
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
 // A Raft leader that is closed hands over to its neighbor, and not to the member in another region.
 func TestClosingLeaderHandsOverWithinItsRegion(t *testing.T) {
 	t.Parallel()
-	for distant := range 3 {
-		t.Run(fmt.Sprintf("n%d is distant", distant), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				cell := chubbytest.NewCell(t, 3, withoutLog, calm, newHostLinks(t, fmt.Sprint("n", distant)).options)
-				first, neighbor := (distant+1)%3, (distant+2)%3
-				// Without a session, Close writes nothing, so both followers have the same log.
-				if err := cell.Leader().TransferLeadership(within(t, time.Minute), fmt.Sprint("n", first)); err != nil {
-					t.Fatal(err)
-				}
-				time.Sleep(5 * time.Second)
-				cell.Stop(first)
-				if got := cell.Index(cell.Leader()); got != neighbor {
-					t.Errorf("n%d leads, want n%d", got, neighbor)
-				}
+	writeload.IdleAndBusy(t, func(t *testing.T, load writeload.Load) {
+		for distant := range 3 {
+			t.Run(fmt.Sprintf("n%d is distant", distant), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					cell := chubbytest.NewCell(t, 3, withoutLog, calm, newHostLinks(t, fmt.Sprint("n", distant)).options)
+					load.Start(t, cell)
+					first, neighbor := (distant+1)%3, (distant+2)%3
+					// Without a session, Close writes nothing, so both followers have the same log.
+					if err := cell.Leader().TransferLeadership(within(t, time.Minute), fmt.Sprint("n", first)); err != nil {
+						t.Fatal(err)
+					}
+					time.Sleep(5 * time.Second)
+					cell.Stop(first)
+					if got := cell.Index(cell.Leader()); got != neighbor {
+						t.Errorf("n%d leads, want n%d", got, neighbor)
+					}
+				})
 			})
-		})
-	}
+		}
+	})
 }
 
 // A Raft leader in a region with two of five voters does not prefer its neighbor, which is as far from a quorum.
 func TestClosingLeaderDoesNotPreferMinorityRegion(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		cell := chubbytest.NewCell(t, 5, withoutLog, calm, newHostLinks(t, "n3", "n4").options)
-		if err := cell.Leader().TransferLeadership(within(t, time.Minute), "n4"); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(5 * time.Second)
-		cell.Stop(4)
-		if cell.Index(cell.Leader()) == 3 {
-			t.Error("n3 leads, want a member of the region that has the quorum")
-		}
+	writeload.IdleAndBusy(t, func(t *testing.T, load writeload.Load) {
+		synctest.Test(t, func(t *testing.T) {
+			cell := chubbytest.NewCell(t, 5, withoutLog, calm, newHostLinks(t, "n3", "n4").options)
+			load.Start(t, cell)
+			if err := cell.Leader().TransferLeadership(within(t, time.Minute), "n4"); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(5 * time.Second)
+			cell.Stop(4)
+			if cell.Index(cell.Leader()) == 3 {
+				t.Error("n3 leads, want a member of the region that has the quorum")
+			}
+		})
 	})
 }
 

@@ -142,7 +142,7 @@ func TestNoSpaceReserve(t *testing.T) {
 func TestNoSpaceHandsOver(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+	inIdleAndBusyCell(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		old := cell.Index(cell.Leader())
 		low, ample := others(3, old)[0], others(3, old)[1]
 		l := mustLock(t, cell.Node(low), "/l")

@@ -61,7 +61,7 @@ func TestTransferUnderLoad(t *testing.T) {
 // A transfer to who cannot lead is refused in bounded time, and the cell goes on as before.
 func TestTransferRefused(t *testing.T) {
 	t.Parallel()
-	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
+	inIdleAndBusyCell(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		nonvoter := cell.Node(cell.Add(func(o *chubby.Options) { o.Nonvoter = true }))
 		if err := nonvoter.WaitReady(within(t, time.Minute)); err != nil {
 			t.Fatal(err)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/writeload"
 )
 
 func expectThree(o *chubby.Options) { o.Expect = 3 }
@@ -36,25 +37,28 @@ func awaitTrue(t *testing.T, most time.Duration, what string, ok func() bool) {
 func TestReconnectedVotersRegainVotesFromReplacements(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	inBubble(t, 7, func(t *testing.T, cell *chubbytest.Cell) {
-		cell.Leader()
-		cell.Add()
-		time.Sleep(time.Second)
-		cell.Add()
-		time.Sleep(12 * time.Second)
-		cell.Partition([]int{0, 3})
-		time.Sleep(6 * time.Second)
-		if n := cell.Node(1); !hasVote(n, 7) || !hasVote(n, 8) {
-			t.Fatalf("no substitutes vote: %+v", n.Status().Members)
-		}
-		// A promoted replica must be demoted again even if it has become the Raft leader.
-		if err := cell.Node(1).TransferLeadership(within(t, time.Minute), "n8"); err != nil {
-			t.Fatal(err)
-		}
-		cell.Heal()
-		time.Sleep(25 * time.Second)
-		wantMembers(t, "after the outage", cell.Node(1), []string{"n0", "n1", "n2", "n3", "n4", "n5", "n6"}, "n7", "n8")
-	}, expectThree)
+	writeload.IdleAndBusy(t, func(t *testing.T, load writeload.Load) {
+		inBubble(t, 7, func(t *testing.T, cell *chubbytest.Cell) {
+			cell.Leader()
+			cell.Add()
+			time.Sleep(time.Second)
+			cell.Add()
+			time.Sleep(12 * time.Second)
+			cell.Partition([]int{0, 3})
+			time.Sleep(6 * time.Second)
+			if n := cell.Node(1); !hasVote(n, 7) || !hasVote(n, 8) {
+				t.Fatalf("no substitutes vote: %+v", n.Status().Members)
+			}
+			// A promoted replica must be demoted again even if it has become the Raft leader.
+			if err := cell.Node(1).TransferLeadership(within(t, time.Minute), "n8"); err != nil {
+				t.Fatal(err)
+			}
+			cell.Heal()
+			load.Start(t, cell)
+			time.Sleep(25 * time.Second)
+			wantMembers(t, "after the outage", cell.Node(1), []string{"n0", "n1", "n2", "n3", "n4", "n5", "n6"}, "n7", "n8")
+		}, expectThree)
+	})
 }
 
 // A cell elects a new Raft leader even if the old Raft leader crashed halfway through a membership

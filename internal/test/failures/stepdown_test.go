@@ -7,31 +7,40 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/internal/test/slow"
+	"github.com/chubbygo/chubby/internal/test/writeload"
 )
 
 // A Raft leader whose port is closed steps down before a holder on a follower loses its lock.
 func TestRaftLeaderWithClosedPortStepsDown(t *testing.T) {
-	runFirewalled(t, 3, func(t *testing.T, c *firewalled) {
-		lock := c.lock(1)
-		c.shutOut(closedPort)
-		time.Sleep(15 * time.Second)
-		if err, lost := c.write(2, time.Second), context.Cause(lock.Context()); err != nil || lost != nil {
-			t.Errorf("on the healthy members, a write returns %v, and the lock has ended with %v", err, lost)
-		}
-	})
+	for name, load := range map[string]writeload.Load{"idle": writeload.Idle, "busy": writeload.Busy} {
+		t.Run(name, func(t *testing.T) {
+			runFirewalled(t, 3, func(t *testing.T, c *firewalled) {
+				load.Start(t, c.Cell)
+				lock := c.lock(1)
+				c.shutOut(closedPort)
+				time.Sleep(15 * time.Second)
+				if err, lost := c.write(2, time.Second), context.Cause(lock.Context()); err != nil || lost != nil {
+					t.Errorf("on the healthy members, a write returns %v, and the lock has ended with %v", err, lost)
+				}
+			})
+		})
+	}
 }
 
 // A member that wins an election but cannot dial steps down, so that the healthy members serve calls.
 func TestRaftLeaderWithoutDescriptorsStepsDown(t *testing.T) {
-	runFirewalled(t, 3, func(t *testing.T, c *firewalled) {
-		c.transfer("n1") // n0 keeps a connection on which it can ask n2 for a vote.
-		c.failDials(noDescriptors)
-		c.Crash(1)
-		time.Sleep(3 * time.Second)
-		c.Restart(1)
-		if err := c.write(2, 2*time.Minute); err != nil {
-			t.Errorf("two members are healthy, but the Raft leader is %q: %v", c.Node(2).Status().LeaderID, err)
-		}
+	writeload.IdleAndBusy(t, func(t *testing.T, load writeload.Load) {
+		runFirewalled(t, 3, func(t *testing.T, c *firewalled) {
+			load.Start(t, c.Cell)
+			c.transfer("n1") // n0 keeps a connection on which it can ask n2 for a vote.
+			c.failDials(noDescriptors)
+			c.Crash(1)
+			time.Sleep(3 * time.Second)
+			c.Restart(1)
+			if err := c.write(2, 2*time.Minute); err != nil {
+				t.Errorf("two members are healthy, but the Raft leader is %q: %v", c.Node(2).Status().LeaderID, err)
+			}
+		})
 	})
 }
 
@@ -90,14 +99,17 @@ func TestRaftLeaderStaysDespiteFailingDials(t *testing.T) {
 
 // A Raft leader that has stepped down in vain, beside a dead member, serves soon after the repair.
 func TestCellResumesSoonAfterDialsWorkAgain(t *testing.T) {
-	runFirewalled(t, 3, func(t *testing.T, c *firewalled) {
-		c.transfer("n1")
-		c.failDials(noDescriptors)
-		c.Crash(1)
-		time.Sleep(13 * time.Second)
-		c.failDials(noFault)
-		if err := c.write(0, 6*time.Second); err != nil {
-			t.Error(err)
-		}
+	writeload.IdleAndBusy(t, func(t *testing.T, load writeload.Load) {
+		runFirewalled(t, 3, func(t *testing.T, c *firewalled) {
+			load.Start(t, c.Cell)
+			c.transfer("n1")
+			c.failDials(noDescriptors)
+			c.Crash(1)
+			time.Sleep(13 * time.Second)
+			c.failDials(noFault)
+			if err := c.write(0, 6*time.Second); err != nil {
+				t.Error(err)
+			}
+		})
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/internal/test/slow"
+	"github.com/chubbygo/chubby/internal/test/writeload"
 )
 
 // closeLimit is the longest Close with the default options, unless removals make progress.
@@ -98,13 +99,16 @@ func TestDistantReplicasLeaveWhenClosed(t *testing.T) {
 
 // A Raft leader with a disk hands over before it closes, also if its followers are far away.
 func TestDistantRaftLeaderHandsOverWhenClosed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cell, order := newOrderedCell(t, 3, 300*time.Millisecond)
-		term := cell.Node(order[0]).Status().Term
-		closeNodes(cell, 0, order[0])
-		if got := max(cell.Node(order[1]).Status().Term, cell.Node(order[2]).Status().Term); got == term {
-			t.Error("Close has returned, and no follower has begun a new term")
-		}
+	writeload.IdleAndBusy(t, func(t *testing.T, load writeload.Load) {
+		synctest.Test(t, func(t *testing.T) {
+			cell, order := newOrderedCell(t, 3, 300*time.Millisecond)
+			load.Start(t, cell)
+			term := cell.Node(order[0]).Status().Term
+			closeNodes(cell, 0, order[0])
+			if got := max(cell.Node(order[1]).Status().Term, cell.Node(order[2]).Status().Term); got == term {
+				t.Error("Close has returned, and no follower has begun a new term")
+			}
+		})
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/internal/test/slow"
+	"github.com/chubbygo/chubby/internal/test/writeload"
 )
 
 // A Raft leader without a spare voter stays in office when a heartbeat or its response is lost.
@@ -35,29 +36,35 @@ func TestLostPacketCausesNoElection(t *testing.T) {
 
 // A Raft leader without a spare voter still steps down soon after it has lost its quorum.
 func TestLeaderWithoutSpareVoterStepsDown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cell := newPlainCell(t, 2)
-		cell.Partition([]int{0})
-		time.Sleep(550 * time.Millisecond)
-		wantCertainFailure(t, cell.Node(0))
+	writeload.IdleAndBusy(t, func(t *testing.T, load writeload.Load) {
+		synctest.Test(t, func(t *testing.T) {
+			cell := newPlainCell(t, 2)
+			load.Start(t, cell)
+			cell.Partition([]int{0})
+			time.Sleep(550 * time.Millisecond)
+			wantCertainFailure(t, cell.Node(0))
+		})
 	})
 }
 
 // A Raft leader that is cut off steps down before its successor commits a write, also early in its term.
 func TestLeaderStepsDownBeforeSuccessorWrites(t *testing.T) {
-	for _, inOffice := range []time.Duration{10 * time.Millisecond, time.Second} {
-		runCase(t, fmt.Sprint("after ", inOffice), func(t *testing.T) {
-			cell := newPlainCell(t, 3)
-			must(t, cell.Node(0).TransferLeadership(t.Context(), "n2"))
-			time.Sleep(inOffice)
-			cell.Partition([]int{2})
-			writeValues(t, cell.Node(1).Client, 1, 0)
-			if cell.Node(2).Status().LeaderID == "n2" {
-				t.Error("two nodes report that they are the Raft leader")
-			}
-			wantCertainFailure(t, cell.Node(2))
-		})
-	}
+	writeload.IdleAndBusy(t, func(t *testing.T, load writeload.Load) {
+		for _, inOffice := range []time.Duration{10 * time.Millisecond, time.Second} {
+			runCase(t, fmt.Sprint("after ", inOffice), func(t *testing.T) {
+				cell := newPlainCell(t, 3)
+				load.Start(t, cell)
+				must(t, cell.Node(0).TransferLeadership(t.Context(), "n2"))
+				time.Sleep(inOffice)
+				cell.Partition([]int{2})
+				writeValues(t, cell.Node(1).Client, 1, 0)
+				if cell.Node(2).Status().LeaderID == "n2" {
+					t.Error("two nodes report that they are the Raft leader")
+				}
+				wantCertainFailure(t, cell.Node(2))
+			})
+		}
+	})
 }
 
 // One of five members is down, and the Raft leader loses two more. The next election needs the follower
