@@ -44,11 +44,13 @@ func hasMemberSoon(cell *chubbytest.Cell, match func(chubby.Member) bool) bool {
 	return slices.ContainsFunc(cell.Leader().Status().Members, match)
 }
 
-func prepareRemoveMember(_ *testing.T, cell *chubbytest.Cell) operatorCall {
-	cell.Stop(4)
+func prepareRemoveMember(t *testing.T, cell *chubbytest.Cell) operatorCall {
+	awaitReady(t, cell.Node(cell.Add(func(o *chubby.Options) { o.Nonvoter = true })))
+	cell.Stop(5)
+	time.Sleep(3 * time.Second) // The removal would wait for the read leases from before the admission.
 	return operatorCall{
-		func(ctx context.Context, c *chubby.Client) error { return c.RemoveMember(ctx, "n4") },
-		func() bool { return !hasMemberSoon(cell, func(m chubby.Member) bool { return m.ID == "n4" }) },
+		func(ctx context.Context, c *chubby.Client) error { return c.RemoveMember(ctx, "n5") },
+		func() bool { return !hasMemberSoon(cell, func(m chubby.Member) bool { return m.ID == "n5" }) },
 	}
 }
 
@@ -131,7 +133,7 @@ func TestInterruptedOperatorCallIsUncertainOrNotDone(t *testing.T) {
 		moments []time.Duration // in milliseconds
 	}{
 		{"EndSession", prepareEndSession, []time.Duration{15, 1000}},
-		{"RemoveMember", prepareRemoveMember, []time.Duration{55, 135, 215}},
+		{"RemoveMember", prepareRemoveMember, []time.Duration{15, 35, 55}},
 		{"TransferLeadership", prepareTransfer, []time.Duration{55, 135, 215}},
 		{"AddNonvoter", prepareAddNonvoter, []time.Duration{15, 75}},
 		{"AddVoter", prepareAddVoter, []time.Duration{55, 2000}},
@@ -170,14 +172,14 @@ func TestEndSessionOnClosingNodeIsUncertain(t *testing.T) {
 	})
 }
 
-// EndSession returns ErrUncertain if its first request has arrived, and the next one finds no quorum.
+// EndSession returns ErrUncertain if its first request has arrived, and its context ends before the next one.
 func TestEndSessionWithoutSecondRequestIsUncertain(t *testing.T) {
 	t.Parallel()
 	inOperatedCell(t, func(t *testing.T, cell *chubbytest.Cell) {
 		call := prepareEndSession(t, cell)
 		// A request lasts 5 s. The next one begins with a quorum check, which this delay holds up.
-		time.AfterFunc(4*time.Second, func() { cell.Delay(300*time.Millisecond, 300*time.Millisecond) })
-		err := call.run(within(t, 5400*time.Millisecond), cell.Node(0).Client)
+		time.AfterFunc(4*time.Second, func() { cell.Delay(150*time.Millisecond, 150*time.Millisecond) })
+		err := call.run(within(t, 5250*time.Millisecond), cell.Node(0).Client)
 		if !errors.Is(err, chubby.ErrUncertain) {
 			t.Errorf("got %v, want ErrUncertain", err)
 		}
