@@ -1,6 +1,7 @@
 package chubbygrpc_test
 
 import (
+	"sync"
 	"testing"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	chubbygrpc "github.com/chubbygo/chubby/contrib/grpc"
 )
 
+// A stream continues when another connection with the same options closes or goes idle.
 func TestStreamOutlivesOtherConnectionWithSameOptions(t *testing.T) {
 	for _, end := range []string{"closed", "idle"} {
 		t.Run(end, func(t *testing.T) {
@@ -38,4 +40,35 @@ func TestStreamOutlivesOtherConnectionWithSameOptions(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Connections with the same options follow the leader, even if they open, go idle or close as it changes.
+func TestPoolWithSameOptionsFollowsLeader(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		s.start(0)
+		s.start(1)
+		options := append(chubbygrpc.ToLeader(s.cell.Node(2).Client), grpc.WithIdleTimeout(time.Second))
+		for range 6 {
+			var pool sync.WaitGroup
+			for i := range 8 {
+				conn := s.dial("chubby-leader://"+orders, options...)
+				pool.Go(func() {
+					defer conn.Close()
+					for range 2 {
+						time.Sleep(time.Duration(i%4) * time.Second)
+						got := s.call(conn, "Order")
+						if got.Code() == codes.Unavailable { // lost with the leader
+							got = s.call(conn, "Order")
+						}
+						if got.Code() != codes.OK {
+							t.Error(got)
+						}
+					}
+				})
+			}
+			time.Sleep(2 * time.Second)
+			s.endLeaderSession()
+			pool.Wait()
+		}
+	})
 }
