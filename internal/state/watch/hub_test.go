@@ -116,7 +116,7 @@ func hubModel(t *testing.T, rng *rand.Rand) {
 			for range rng.IntN(4) {
 				revision++
 				for range rng.IntN(4) {
-					e := state.Event{Kind: state.EventKind(1 + rng.IntN(6)), Path: paths[1+rng.IntN(len(paths)-1)], Revision: revision}
+					e := state.Event{Kind: state.EventKind(1 + rng.IntN(6)), Path: paths[rng.IntN(len(paths))], Revision: revision}
 					e = state.Told(e.Kind, e.Path, e.Revision, &command.Entry{Path: e.Path, Data: make([]byte, rng.IntN(8))})
 					batch = append(batch, e)
 				}
