@@ -1,6 +1,7 @@
 package monitor
 
 import (
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -55,8 +56,9 @@ const (
 type History struct {
 	maxEvents int
 
-	mu     sync.Mutex
-	events []Event
+	mu      sync.Mutex
+	events  []Event
+	counted []Event // conditions that were counted in a More, until they end
 }
 
 // admitEvent reports whether an event of this kind may be added now. If not, it counts the event in
@@ -64,10 +66,10 @@ type History struct {
 func (h *History) admitEvent(kind Kind) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.admitEventLocked(kind, time.Now())
+	return h.admitEventLocked(kind, time.Now(), true)
 }
 
-func (h *History) admitEventLocked(kind Kind, now time.Time) bool {
+func (h *History) admitEventLocked(kind Kind, now time.Time, isNew bool) bool {
 	var last *Event
 	n := 0
 	for i := len(h.events) - 1; i >= 0 && now.Sub(h.events[i].At) < time.Minute; i-- {
@@ -81,7 +83,9 @@ func (h *History) admitEventLocked(kind Kind, now time.Time) bool {
 	if n < maxEventsPerMinute {
 		return true
 	}
-	last.More++
+	if isNew {
+		last.More++
+	}
 	return false
 }
 
@@ -121,13 +125,18 @@ func shortenMiddle(s string, maxBytes int) string {
 }
 
 // beginOpenEvent records a condition that has lasted for d, as an Open event. It does nothing if
-// the history has this Open event already.
+// the history has this Open event already. Callers repeat the call while the condition lasts.
 func (h *History) beginOpenEvent(e Event, d time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if now := time.Now(); h.findOpenEvent(e.Kind, e.Who) == nil && h.admitEventLocked(e.Kind, now) {
+	now, isNew := time.Now(), !slices.Contains(h.counted, e)
+	switch {
+	case h.findOpenEvent(e.Kind, e.Who) != nil:
+	case h.admitEventLocked(e.Kind, now, isNew):
 		e.Open = true
 		h.addEventLocked(e, now.Add(-d))
+	case isNew:
+		h.counted = append(h.counted, e)
 	}
 }
 
@@ -135,6 +144,7 @@ func (h *History) beginOpenEvent(e Event, d time.Duration) {
 func (h *History) endOpenEvent(kind Kind, who string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.counted = slices.DeleteFunc(h.counted, func(e Event) bool { return e.Kind == kind && e.Who == who })
 	if old := h.findOpenEvent(kind, who); old != nil {
 		old.Open, old.Lasted = false, time.Since(old.At)
 	}
@@ -144,6 +154,7 @@ func (h *History) endOpenEvent(kind Kind, who string) {
 func (h *History) endOpenEvents(kind Kind) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.counted = slices.DeleteFunc(h.counted, func(e Event) bool { return e.Kind == kind })
 	for i := range h.events {
 		if e := &h.events[i]; e.Open && e.Kind == kind {
 			e.Open, e.Lasted = false, time.Since(e.At)
