@@ -76,7 +76,7 @@ func (f *fileRegister) withDatabase(ctx context.Context, work func(*bbolt.DB) er
 func (f *fileRegister) openBucket(tx *bbolt.Tx) (*bbolt.Bucket, error) {
 	b := tx.Bucket(bucketName)
 	if b == nil {
-		return nil, fmt.Errorf("%v is no register; name another file", f)
+		return nil, fmt.Errorf("%v is no register; name another file, or restart the node if the file was deleted", f)
 	}
 	if host := string(b.Get(hostKey)); host != f.host {
 		return nil, fmt.Errorf("%v was made on the machine %q; "+
