@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -52,7 +51,7 @@ func newCell(t *testing.T) *cell {
 		t.Fatal(err)
 	}
 	for range 4 {
-		c.ports = append(c.ports, freePort(t, c.ports))
+		c.ports = append(c.ports, reservePort(t))
 	}
 	t.Cleanup(func() {
 		for id := range c.nodes {
@@ -65,20 +64,21 @@ func newCell(t *testing.T) *cell {
 	return c
 }
 
-// freePort finds a free port outside the ephemeral range, so that the port is still free when a
-// node restarts.
-func freePort(t *testing.T, taken []int) int {
+// reservePort finds a free port outside the ephemeral range, so that the port is still free when a
+// node restarts. Another test could choose the port while the node is down, so the test reserves it
+// by holding the UDP port with the same number, as celltest does.
+func reservePort(t *testing.T) int {
 	t.Helper()
 	for range 1000 {
 		port := 10_000 + rand.IntN(20_000)
-		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
+		addr := fmt.Sprint("127.0.0.1:", port)
+		reservation, err := net.ListenPacket("udp", addr)
 		if err != nil {
 			continue
 		}
-		if err := l.Close(); err != nil {
-			t.Fatal(err)
-		}
-		if !slices.Contains(taken, port) {
+		t.Cleanup(func() { reservation.Close() })
+		if l, err := net.Listen("tcp", addr); err == nil {
+			l.Close()
 			return port
 		}
 	}

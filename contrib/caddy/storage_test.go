@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"path/filepath"
 	"reflect"
 	"strings"
@@ -160,12 +159,7 @@ func TestCaddyStartsBeforeCellIsReachable(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	defer func(d time.Duration) { dialTimeout = d }(dialTimeout)
 	dialTimeout = 100 * time.Millisecond
-	port, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := port.Addr().String()
-	port.Close()
+	addr := reserveAddr(t)
 	if err := caddy.Load(fmt.Appendf(nil, `{
 		"admin": {"disabled": true, "config": {"persist": false}}, "logging": {"logs": {"default": {"level": "ERROR"}}},
 		"storage": {"module": "chubby", "dial": [%q]}}`, addr), true); err != nil {
