@@ -106,7 +106,7 @@ func (n *Node) followerTimeouts() (heartbeat, election time.Duration) {
 	if n.isNonvoter() {
 		heartbeat += n.idleInterval()
 	} else if _, leader := n.raft.Load().LeaderWithID(); leader == "" {
-		heartbeat = max(heartbeat, n.leaderlessTimeout())
+		heartbeat = max(heartbeat, n.detector.emptyTerms.timeout(n.opts.HeartbeatTimeout))
 	}
 	return heartbeat, max(election, heartbeat)
 }
