@@ -1,0 +1,140 @@
+package failovers
+
+import (
+	"context"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+)
+
+// setting describes the network, the disks and the options of a measured cell.
+type setting struct {
+	name      string
+	roundTrip time.Duration // varies by 20%
+	flush     time.Duration // varies by 25%
+	lease     time.Duration // 0 means the default
+}
+
+// death is the way in which the Raft leader dies.
+type death string
+
+const (
+	killed death = "killed" // the process dies, so its connections are reset
+	silent death = "silent" // the machine dies, so nothing more arrives
+)
+
+// failover is the result of one death of the Raft leader.
+type failover struct {
+	pause         time.Duration // from the death until a write on a follower has succeeded
+	terms         uint64        // how many terms the election took
+	holderStopped bool          // a lock's context was cancelled, on that follower or on a remote client
+}
+
+// rig is a cell of three voters that can fail over again and again.
+type rig struct {
+	*testCell
+	setting
+	presentFlush atomic.Int64 // a time.Duration, which is 0 between the measurements
+}
+
+func newRig(t *testing.T, s setting) *rig {
+	r := &rig{setting: s}
+	r.testCell = newTestCell(t, 3, func(o *chubby.Options) {
+		o.SessionLease = s.lease
+		next := o.Hooks.Storage
+		o.Hooks.Storage = func(op string) error {
+			r.delayStorage(op)
+			return next(op)
+		}
+	})
+	r.Delay(s.roundTrip*4/10, s.roundTrip*6/10)
+	return r
+}
+
+// setFlush makes a flush take d on average: three quarters in SlowDisk, and the rest in delayStorage.
+func (r *rig) setFlush(d time.Duration) {
+	r.presentFlush.Store(int64(d))
+	r.slowDisks(d * 3 / 4)
+}
+
+// delayStorage adds what SlowDisk lacks: jitter, and the second flush that bolt needs for a term or a vote.
+func (r *rig) delayStorage(op string) {
+	flush := time.Duration(r.presentFlush.Load())
+	if op == "vote" {
+		time.Sleep(flush)
+	}
+	time.Sleep(rand.N(flush/2 + 1))
+}
+
+// measureFailover lets the Raft leader die in the middle of writes, and restarts it after the failover.
+func (r *rig) measureFailover(how death) failover {
+	time.Sleep(500 * time.Millisecond)
+	if r.roundTrip+4*r.flush > 45*time.Millisecond {
+		time.Sleep(4 * time.Second) // Votes this slow lengthen the timeouts for a while.
+	}
+	leader, followers := r.roles()
+	follower := followers[rand.N(len(followers))]
+	remote := r.DialWith(func(o *chubby.DialOptions) { o.SessionLease = r.lease })
+	defer remote.Close()
+	memberLock, remoteLock := r.lock(r.Node(follower).Client, "/member"), r.lock(remote, "/remote")
+	r.setFlush(r.flush)
+	time.Sleep(rand.N(400 * time.Millisecond)) // The death comes at any time between two heartbeats.
+
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	r.leaveWritesInFlight(&wg, r.Node(leader))
+	memberHeld, remoteHeld := memberLock.Context(), remoteLock.Context()
+	term := r.term(leader)
+	if how == silent {
+		r.Partition([]int{leader})
+		r.CutClients(leader)
+		wg.Go(func() { r.Crash(leader) })
+	} else {
+		wg.Go(func() { r.Kill(leader) })
+	}
+	var f failover
+	for r.term(follower) == term { // A write counts only under the next Raft leader.
+		f.pause += r.timeWrite(follower)
+	}
+	time.Sleep(max(time.Second-f.pause, 0) + 4*r.roundTrip) // Renewals may come later than the write.
+	f.terms, f.holderStopped = r.term(follower)-term, memberHeld.Err() != nil || remoteHeld.Err() != nil
+
+	r.setFlush(0)
+	wg.Wait()
+	r.Heal()
+	_ = memberLock.Unlock(r.within(time.Minute)) // A short lease may have expired.
+	r.Restart(leader)
+	if err := r.Node(leader).WaitReady(r.within(time.Minute)); err != nil {
+		r.t.Fatal(err)
+	}
+	return f
+}
+
+// leaveWritesInFlight returns in the middle of a few writes, so that the followers' logs may differ.
+func (r *rig) leaveWritesInFlight(wg *sync.WaitGroup, leader *chubby.Node) {
+	ctx, cancel := context.WithCancel(r.t.Context())
+	defer cancel()
+	oneWrite := r.roundTrip + r.flush
+	for range 3 {
+		wg.Go(func() {
+			for ctx.Err() == nil {
+				time.Sleep(rand.N(oneWrite))
+				_, _ = leader.Set(ctx, "/load", nil)
+			}
+		})
+	}
+	time.Sleep(5*oneWrite + rand.N(2*oneWrite))
+}
+
+func (r *rig) lock(c *chubby.Client, path string) *chubby.Lock {
+	r.t.Helper()
+	lock, err := c.Lock(r.within(time.Minute), path)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return lock
+}
