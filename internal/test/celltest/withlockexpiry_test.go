@@ -24,3 +24,20 @@ func TestWithLockSucceedsIfSessionExpiresDuringRelease(t *testing.T) {
 		}
 	})
 }
+
+// WithLock reports finished work as done, although the client is closed while the release waits for the cell.
+func TestWithLockSucceedsIfClientClosesDuringRelease(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
+		client := cell.Dial()
+		err := client.WithLock(t.Context(), "/job", func(ctx context.Context, _ *chubby.Lock) error {
+			cell.Stop(0)
+			time.Sleep(time.Second) // the work
+			time.AfterFunc(time.Second, func() { _ = client.Close() })
+			return ctx.Err()
+		})
+		if err != nil {
+			t.Errorf("WithLock returned %v, so its caller would repeat the work", err)
+		}
+	})
+}
