@@ -68,6 +68,7 @@ func (n *Node) BeginTreeRead(ctx context.Context, q wire.TreeQuery) error {
 		return err
 	}
 	if q.Follows && n.watches.Count() >= n.opts.Limits.Watchers {
+		n.reportRefusedWatch(cell.ErrTooManyWatches)
 		return cell.ErrTooManyWatches
 	}
 	return nil
