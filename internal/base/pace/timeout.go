@@ -67,10 +67,3 @@ func (t *AdaptiveTimeout) forgetOldPeriods() {
 	}
 	t.period = now
 }
-
-// Reset forgets all responses, so that Timeout is the shortest one again.
-func (t *AdaptiveTimeout) Reset() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	clear(t.slowest[:])
-}
