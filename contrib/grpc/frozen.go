@@ -47,7 +47,7 @@ func (c *unaryCall) watchAttempt(ctx context.Context, peer net.Addr) {
 	}
 	ctx, end := context.WithCancel(ctx)
 	stop := l.AfterReplaced(serving.Silence, func() {
-		if w.prober.awaitFrozen(ctx, l, peer) {
+		if w.prober.Load().awaitFrozen(ctx, l, peer) {
 			c.cancel(errFrozen)
 		}
 	})
