@@ -50,6 +50,7 @@ func TestCrossingPreVotesLeaveOneCandidate(t *testing.T) {
 		{"second term", "n1", 5, 5, 0, testHeartbeat, true, true},
 		{"long without a leader", "n1", 4, 4, 0, 5 * testHeartbeat, true, true},
 		{"rival's term has begun", "n1", 5, 4, 0, testHeartbeat, true, false},
+		{"rival with the longer log has missed a term", "n1", 5, 4, 1, testHeartbeat, true, true},
 		{"rival's term began long ago", "n1", 5, 4, 0, 5 * testHeartbeat, true, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
