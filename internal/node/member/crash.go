@@ -168,6 +168,9 @@ func (n *Node) answerCrash(ctx context.Context, from transport.PeerInfo, questio
 // It is the removal that the member would have asked for in Close, and the cell refuses it in the
 // same cases.
 func (n *Node) RemoveCrashed(ctx context.Context, server raft.ServerID) error {
+	if !n.opts.Diskless { // Otherwise a Raft leader with a disk waits, and the next voter may crash meanwhile.
+		n.noteLeaving(server, true)
+	}
 	ctx, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
 	pause := pace.Backoff{Min: n.opts.HeartbeatTimeout, Max: crashPauseMax}
