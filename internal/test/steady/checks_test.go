@@ -72,10 +72,11 @@ func (c logCheck) Write(b []byte) (int, error) {
 	has := func(parts ...string) bool {
 		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(line, part) })
 	}
+	abandons := c.Abandon != "" || c.Failover != "" && c.row.want == context.DeadlineExceeded
 	switch {
 	case !c.calm.Load(), has(c.row.warns...):
 	case has("doomed"): // checkTimers crashes this client.
-	case c.Abandon != "" && has("session expired", "sessions expired"): // An abandoned NewSession may open one.
+	case abandons && has("session expired", "sessions expired"): // An abandoned NewSession may open one.
 	case has("level=WARN", "level=ERROR"):
 		c.fail("warning", "%s", line)
 	case has("not connected"):
