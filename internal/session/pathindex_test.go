@@ -72,3 +72,17 @@ func TestSessionIndexesOnlyHeldLocks(t *testing.T) {
 		}
 	})
 }
+
+// FirstWaiter finds the oldest of a session's waiting calls, in whichever order they were indexed.
+func TestFirstWaiterIsOldestCallOfSession(t *testing.T) {
+	for _, order := range [][]uint64{{1, 2, 3}, {3, 2, 1}} {
+		withFakeCell(t, func(t *testing.T, set *Set, _ *fakeCell) {
+			for _, seq := range order {
+				set.addWaiter(owner{session: 7, seq: seq}, waiter{path: "/l"})
+			}
+			if session, seq := set.FirstWaiter("/l", 0); session != 7 || seq != 1 {
+				t.Errorf("order %v: got call %d of session %d, want call 1 of session 7", order, seq, session)
+			}
+		})
+	}
+}
