@@ -46,20 +46,26 @@ func TestOpenVerifiesLogInOnePass(t *testing.T) {
 	}
 }
 
+// damageStoredEntry changes one bit of an entry in a closed log.db.
+func (p *place) damageStoredEntry(t *testing.T, index uint64) {
+	t.Helper()
+	path := filepath.Join(p.Dir, LogFileName)
+	b, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	data := entries(index, index, 1)[0].Data
+	if err := os.WriteFile(path, bytes.ReplaceAll(b, data, append([]byte{data[0] ^ 1}, data[1:]...)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // Open finds one changed bit anywhere in log.db's entries, and tolerates it only behind the snapshot.
 func TestOpenFindsDamageInAnyPartOfLog(t *testing.T) {
 	const last = 400
 	for _, c := range []struct{ damaged, wantFirst uint64 }{{2, 3}, {199, 200}, {200, 0}, {201, 0}, {last, 0}} {
 		p := closedLog(t, last)
-		path := filepath.Join(p.Dir, LogFileName)
-		b, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		data := entries(c.damaged, c.damaged, 1)[0].Data
-		if err := os.WriteFile(path, bytes.ReplaceAll(b, data, append([]byte{data[0] ^ 1}, data[1:]...)), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		p.damageStoredEntry(t, c.damaged)
 		if c.wantFirst == 0 {
 			if _, err := Open(p.config()); !errors.Is(err, fault.ErrCorrupt) {
 				t.Errorf("entry %d is damaged: Open returned %v, want ErrCorrupt", c.damaged, err)
@@ -68,6 +74,17 @@ func TestOpenFindsDamageInAnyPartOfLog(t *testing.T) {
 		}
 		wantLog(t, p.open(t), c.wantFirst, last, constant(1))
 	}
+}
+
+// Open leaves out only the damaged entry if that is the log's first, which no earlier entry can check.
+func TestOpenLeavesOutDamagedFirstEntry(t *testing.T) {
+	p := closedLog(t, 20) // The snapshot ends at entry 10.
+	s := p.open(t)
+	if err := errors.Join(s.file.DeleteRange(1, 8), s.Close()); err != nil {
+		t.Fatal(err)
+	}
+	p.damageStoredEntry(t, 9)
+	wantLog(t, p.open(t), 10, 20, constant(1))
 }
 
 // FuzzDecodeUsualEntry checks that the quick decoder reads what raft-boltdb writes, and accepts
