@@ -6,10 +6,13 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // Whenever status or doctor is interrupted, it does not report a healthy cell.
 func TestInterruptedCheckDoesNotSucceed(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	for _, name := range []string{"status", "doctor"} {
 		synctest.Test(t, func(t *testing.T) {
 			const roundTrip = 20 * time.Millisecond

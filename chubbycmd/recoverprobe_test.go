@@ -103,6 +103,7 @@ func TestRecoverStopsWhenCopyIsInterrupted(t *testing.T) {
 
 // "chubby recover" finds a moved member at the last of 17 addresses, and succeeds once that member has stopped.
 func TestRecoverProbesManyAddresses(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	withStoppedPair(t, func(t *testing.T, w *world, dir string) {
 		var addrs []string // The directory has the first address.
 		for i := range 15 {

@@ -6,10 +6,12 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // A write of more than 10 s stops the node, as SlowDisk says, and the cell's cleanup does not fail the test for that.
 func TestSlowDiskMayStopNode(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	for write, stops := range map[time.Duration]bool{9900 * time.Millisecond: false, 12 * time.Second: true} {
 		synctest.Test(t, func(t *testing.T) {
 			cell := NewCell(t, 3, func(o *chubby.Options) { o.HeartbeatTimeout = time.Second })

@@ -34,6 +34,7 @@ func runTwoInstances(t *testing.T, cell *chubbytest.Cell, node int, drain time.D
 
 // An instance whose file is deleted gets parts again, and no part runs twice while the old work stops.
 func TestShardsRejoinAfterDeletion(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		const drain = 3 * time.Second
 		admin := cell.Leader().Client

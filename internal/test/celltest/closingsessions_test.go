@@ -8,6 +8,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // Without a quorum, Client.Close keeps its time limit beside unfinished calls of Session.Close.
@@ -56,6 +57,7 @@ func TestClosingExpiredSessionDoesNotWait(t *testing.T) {
 
 // A session that has expired only in its client keeps its LockDelay when that client closes.
 func TestClosingExpiredSessionKeepsLockDelay(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		const delay = 10 * time.Second

@@ -210,6 +210,7 @@ func TestOperatorCallOnClosedNodeIsCertain(t *testing.T) {
 
 // After ReplaceMember has refused a running member, an empty disk does not replace that member.
 func TestRefusedReplaceMemberLeavesNoRequest(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Leader()

@@ -74,6 +74,7 @@ func TestRemovalWithoutDisksPrecedesNextKill(t *testing.T) {
 
 // The Raft leader does not spin after the removal of a frozen member whose connection is full.
 func TestRemovalOfFrozenMemberLeavesNothingSpinning(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		leader := cell.Leader()

@@ -92,6 +92,7 @@ func TestLateOpeningCountsLeaseFromRequest(t *testing.T) {
 
 // A remote Lock or Campaign that waits in a cell without a quorum returns when its session expires.
 func TestRemoteWaiterExpiresWithoutQuorum(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		mustLock(t, cell.Dial(), "/job")

@@ -7,6 +7,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // takeShortHolds takes about 20 locks a second for d. Most are released before the Raft leader
@@ -22,6 +23,7 @@ func takeShortHolds(t *testing.T, c *chubby.Client, d time.Duration) {
 
 // A remote client stays the leader while it takes short locks with MaxHold for longer than a lease.
 func TestShortHoldsKeepLeadership(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Dial()

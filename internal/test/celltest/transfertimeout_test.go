@@ -9,10 +9,12 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // TransferLeadership gives up at each step that hangs, and the Raft leader then takes writes again.
 func TestTransferTimesOutAtEachStep(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	for _, tt := range []struct {
 		name  string
