@@ -87,13 +87,26 @@ func (n *Resolver) OtherAddrs(ctx context.Context, addr string, connected net.Ad
 // rotateAddrs makes each dial start with another address of a name. The member that responded last
 // may be up but useless: a client whose member has lost the cell dials the name again to find
 // another member. Addresses of the family that the name service puts last stay last.
+//
+// The members may listen only on that last family. So its addresses rotate too, and at least one of
+// them is among the first MaxDialAddrs.
 func (n *Resolver) rotateAddrs(ips []string) []string {
 	same := 1
 	for same < len(ips) && strings.Contains(ips[same], ":") == strings.Contains(ips[0], ":") {
 		same++
 	}
-	first := int(n.dialCount.Add(1)-1) % same
-	return slices.Concat(ips[first:same], ips[:first], ips[same:])
+	turn := n.dialCount.Add(1) - 1
+	preferred := rotate(ips[:same], turn)
+	if same == len(ips) {
+		return preferred
+	}
+	return append(preferred[:min(same, MaxDialAddrs-1)], rotate(ips[same:], turn)...)
+}
+
+// rotate returns a copy of ips that starts one address later with each turn.
+func rotate(ips []string, turn uint32) []string {
+	first := turn % uint32(len(ips))
+	return slices.Concat(ips[first:], ips[:first])
 }
 
 // DialStaggered dials each address dialStagger after the one before, or as soon as that one has
