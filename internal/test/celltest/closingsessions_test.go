@@ -1,6 +1,7 @@
 package celltest
 
 import (
+	"errors"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -36,6 +37,31 @@ func TestClosingSessionsKeepTimeLimitOfClose(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A Session.Close that Node.Close cuts off is uncertain, because the restarted node still finishes it.
+func TestSessionCloseIsUncertainWhenNodeCloses(t *testing.T) {
+	t.Parallel()
+	inBubble(t, 2, func(t *testing.T, cell *chubbytest.Cell) {
+		const lease = time.Minute
+		s := mustOpenSessionWith(t, cell.Node(0).Client, chubby.SessionOptions{Lease: lease})
+		mustLock(t, s, "/job")
+		cell.Partition([]int{0}, []int{1})
+		// Without a Raft leader, the call never sends its own command.
+		awaitStatus(t, cell.Node(0), lease/2, "the node knows no Raft leader", func(s chubby.Status) bool { return s.LeaderID == "" })
+		closed := make(chan error, 1)
+		go func() { closed <- s.Close(t.Context()) }()
+		synctest.Wait()
+		cell.Stop(0)
+		if err := <-closed; !errors.Is(err, chubby.ErrUncertain) || !errors.Is(err, chubby.ErrClosed) {
+			t.Errorf("Session.Close returned %v, want ErrUncertain and ErrClosed", err)
+		}
+		cell.Heal()
+		cell.Restart(0)
+		if _, err := cell.Node(1).Lock(within(t, lease/2), "/job"); err != nil {
+			t.Errorf("the lock was not freed before the end of its lease: %v", err)
+		}
+	})
 }
 
 // A client whose session has expired in an outage closes at once.
