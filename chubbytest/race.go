@@ -15,9 +15,10 @@ var singleProcessor struct {
 
 // avoidRaceDetectorCrash runs the process on one processor until restore is called.
 //
-// All timers of a synctest bubble share one context of the race detector, and the process can crash if
-// two processors fire timers at once (https://go.dev/issue/78156). That would hit about one seed in a
-// hundred. The detector still finds races on one processor, because it checks the order of events.
+// In Go 1.26, all timers of a synctest bubble share one context of the race detector, and the process
+// can crash if two processors fire timers at once (https://go.dev/issue/78156). That would hit about one
+// seed in a hundred. Go 1.27.3 has a context for each processor, and does not need this workaround. The
+// detector still finds races on one processor, because it checks the order of events.
 func avoidRaceDetectorCrash() (restore func()) {
 	s := &singleProcessor
 	s.Lock()
