@@ -6,6 +6,7 @@
 //	events    what the cell reports about sessions and locks
 //	session   one session: it feeds events to its holder.Lease, and carries out the effects
 //	send      the commands of a session, and their window
+//	order     how later commands wait for a write that has returned ErrUncertain
 //	acquire   Lock calls, and how they wait
 //	lock      a granted lock, and its contexts
 //	returned  locks that have returned after a jeopardy, and that the program has forgotten
@@ -16,8 +17,8 @@
 // Package [holder] decides when a context ends. This package reads the clock for it, and cancels.
 //
 // A [Set] is made from a [Config], and reports changes to its [Listener]. Its goroutines are the
-// keeper, one KeepAlive, one opening of the default session, and the releases that continue in the
-// background. Close of the cell waits for all of them.
+// keeper, one KeepAlive, one opening of the default session, and the releases and annulments
+// that continue in the background. Close of the cell waits for all of them.
 //
 // Session.mu guards a session's Lease and the mutable fields of its locks. Set.mu guards the tables
 // of sessions and waiters. Session.mu comes first. Neither is held during a call of the Listener, or
