@@ -98,7 +98,7 @@ func (n *Node) requestApproval(ctx context.Context) (approved bool) {
 // answerReady is the Raft leader's side of requestApproval.
 func (n *Node) answerReady(ctx context.Context, from transport.PeerInfo, _ []byte) ([]byte, error) {
 	term := n.proposer.route().term
-	if term == nil || n.isDiskStalled() {
+	if term == nil || n.givesWay() {
 		return nil, transport.ErrNotLeader
 	}
 	ready := term.IsReady(ctx, from.Server, n.Committed())

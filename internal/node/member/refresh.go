@@ -134,7 +134,7 @@ func (n *Node) requestRecentIndex(r route, idle bool) error {
 // answerRecent is the leader's side of requestRecentIndex. It starts a confirm round only if the
 // last round is too old, so that all members share one round.
 func (n *Node) answerRecent(ctx context.Context, _ transport.PeerInfo, question []byte) ([]byte, error) {
-	if n.proposer.route().term == nil || n.isDiskStalled() {
+	if n.proposer.route().term == nil || n.givesWay() {
 		return nil, transport.ErrNotLeader
 	}
 	limit := n.opts.HeartbeatTimeout / 4
