@@ -23,3 +23,35 @@ func TestHealthAdviceStartsWithMemberWhoseDiskIsFull(t *testing.T) {
 		t.Errorf("%q, want the full disk of web-2", next)
 	}
 }
+
+// No finding advises a transfer, or stopping the Raft leader, if the election may need a slow disk.
+func TestTransferIsAdvisedOnlyWithFastQuorum(t *testing.T) {
+	for _, test := range []struct {
+		name     string
+		slow     []int // web-0 is the Raft leader
+		nonvoter bool  // web-2 has no vote
+		want     bool
+	}{
+		{"only the Raft leader", []int{0}, false, true},
+		{"all", []int{0, 1, 2}, false, false},
+		{"the Raft leader and a follower", []int{0, 2}, false, false},
+		{"a follower", []int{2}, false, false},
+		{"the Raft leader, whose vote is needed", []int{0}, true, false},
+	} {
+		for stalled := range 3 {
+			f := healthy(3)
+			f.status(0).Members[2].Voter = !test.nonvoter
+			for _, i := range test.slow {
+				f.status(i).SlowestWrite = 800 * time.Millisecond
+			}
+			f.status(1).Stalled, f.status(2).Stalled = stalled > 0, stalled > 1
+			for _, found := range Evaluate(f.answers, f.view).Findings {
+				advice := found.Cure + strings.Join(found.Type, " ")
+				got := strings.Contains(advice, "transfer") || strings.Contains(advice, "stop web-0")
+				if (found.Kind == SlowDisk || found.Kind == Stalled) && got != test.want {
+					t.Errorf("%s, %d stalled: got %q, want a transfer: %t", test.name, stalled, advice, test.want)
+				}
+			}
+		}
+	}
+}
