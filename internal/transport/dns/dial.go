@@ -86,21 +86,25 @@ func (n *Resolver) OtherAddrs(ctx context.Context, addr string, connected net.Ad
 
 // rotateAddrs makes each dial start with another address of a name. The member that responded last
 // may be up but useless: a client whose member has lost the cell dials the name again to find
-// another member. Addresses of the family that the name service puts last stay last.
+// another member. The IP family of the name's first address stays first.
 //
-// The members may listen only on that last family. So its addresses rotate too, and at least one of
+// The members may listen only on the other family. So its addresses rotate too, and at least one of
 // them is among the first MaxDialAddrs.
 func (n *Resolver) rotateAddrs(ips []string) []string {
-	same := 1
-	for same < len(ips) && strings.Contains(ips[same], ":") == strings.Contains(ips[0], ":") {
-		same++
+	var preferred, others []string
+	for _, ip := range ips { // The families can alternate, because a hosts file is not sorted.
+		if strings.Contains(ip, ":") == strings.Contains(ips[0], ":") {
+			preferred = append(preferred, ip)
+		} else {
+			others = append(others, ip)
+		}
 	}
 	turn := n.dialCount.Add(1) - 1
-	preferred := rotate(ips[:same], turn)
-	if same == len(ips) {
+	preferred = rotate(preferred, turn)
+	if len(others) == 0 {
 		return preferred
 	}
-	return append(preferred[:min(same, MaxDialAddrs-1)], rotate(ips[same:], turn)...)
+	return append(preferred[:min(len(preferred), MaxDialAddrs-1)], rotate(others, turn)...)
 }
 
 // rotate returns a copy of ips that starts one address later with each turn.

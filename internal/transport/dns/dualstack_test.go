@@ -38,3 +38,17 @@ func TestDualStackDialsReachEveryMachine(t *testing.T) {
 		}
 	})
 }
+
+// Successive dials of a name start with each machine, even if a hosts file alternates the families.
+func TestDialsRotateIfFamiliesAlternate(t *testing.T) {
+	hosts := []string{"10.0.0.1", "fd00::1", "10.0.0.2", "fd00::2"}
+	n := new(Resolver)
+	for turn, want := range [][]string{
+		{"10.0.0.1", "10.0.0.2", "fd00::1", "fd00::2"},
+		{"10.0.0.2", "10.0.0.1", "fd00::2", "fd00::1"},
+	} {
+		if got := n.rotateAddrs(hosts); !slices.Equal(got, want) {
+			t.Errorf("dial %d: got %v, want %v", turn, got, want)
+		}
+	}
+}
