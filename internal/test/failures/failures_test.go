@@ -186,6 +186,19 @@ var failures = []failure{
 			alerts:  "SlowDisk",
 		},
 	},
+	{
+		name: "all disks are slow", onlyDisks: true,
+		cause: func(s *monitored) {
+			for i := range 3 {
+				s.Cell.SlowDisk(i, 1500*time.Millisecond)
+			}
+		},
+		disks: outcome{
+			state: health.Degraded, says: "a write to the disk of",
+			metrics: map[string]bound{"disk_write_seconds": above(1), "election_leading": is(1), "election_wins_total": is(1)},
+			alerts:  "SlowDisk",
+		},
+	},
 	{name: "disk is lost", onlyDisks: true, disks: memberUnreachable.andAlerts("NodeWithoutLeader"), cause: func(s *monitored) {
 		i := s.raftFollower()
 		s.Kill(i, func(i int) { s.Cell.Wipe(i, false) })
