@@ -11,6 +11,20 @@ import (
 // Never is the return time of a call whose outcome is unknown: it may happen at any time after its beginning.
 const Never = int64(1000 * time.Hour)
 
+// SettledBy returns the latest time at which a write can take effect, if it returned ErrUncertain at
+// the time gaveUp. successes are the successful writes of the same session, in any order. The result
+// is the first return of a write that began after gaveUp, or Never. A write that began exactly at
+// gaveUp does not count, because virtual time does not tell which of the two came first.
+func SettledBy(gaveUp time.Duration, successes []Span) int64 {
+	settled := Never
+	for _, s := range successes {
+		if s.From > gaveUp {
+			settled = min(settled, int64(s.To))
+		}
+	}
+	return settled
+}
+
 // Linear is O1: the history is linearizable with respect to the model. A check that stays undecided
 // also fails, because it means that the history is too long. picture visualizes a violation.
 func Linear(name string, m porcupine.Model, history []porcupine.Operation, patience time.Duration) (wrong []string, picture func(io.Writer) error) {

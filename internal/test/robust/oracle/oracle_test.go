@@ -187,3 +187,21 @@ func TestBank(t *testing.T) {
 		}
 	}
 }
+
+// An uncertain write is settled by the first return of a write that began after it had returned.
+func TestSettledBy(t *testing.T) {
+	for _, c := range []struct {
+		name      string
+		successes []Span
+		want      int64
+	}{
+		{"no write", nil, Never},
+		{"a write that began earlier", []Span{{From: 4, To: 6}}, Never},
+		{"a write that began at the same time", []Span{{From: 5, To: 6}}, Never},
+		{"the first to return", []Span{{From: 6, To: 20}, {From: 7, To: 9}, {From: 8, To: 10}}, 9},
+	} {
+		if got := SettledBy(5, c.successes); got != c.want {
+			t.Errorf("%s: got %d, want %d", c.name, got, c.want)
+		}
+	}
+}

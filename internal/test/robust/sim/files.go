@@ -103,7 +103,9 @@ func (r *run) useFiles(ctx context.Context, rng *rand.Rand, place int) {
 			r.step(call, rng, n)
 		case 2:
 			path := fmt.Sprintf("%s/%d", watched, rng.IntN(5))
+			start := r.now()
 			s, err := n.Set(call, path, []byte(fmt.Sprint(place, ".", i)))
+			r.noteWrite(n, start, err)
 			if done, _ := r.outcome(err); done {
 				r.mu.Lock()
 				r.record.written[s.Revision] = path
@@ -117,23 +119,19 @@ func (r *run) useFiles(ctx context.Context, rng *rand.Rand, place int) {
 	}
 }
 
-// add appends one call to a history. A call with an unknown outcome may take effect at any later
-// time.
-func (r *run) add(history *[]porcupine.Operation, call time.Duration, unknown bool, in, out any) {
+// add appends a call with a known outcome to a history.
+func (r *run) add(history *[]porcupine.Operation, call time.Duration, in, out any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.calls++
-	o := porcupine.Operation{ClientId: r.calls, Input: in, Output: out, Call: int64(call), Return: int64(r.now())}
-	if unknown {
-		o.Return = oracle.Never
-	}
-	*history = append(*history, o)
+	*history = append(*history, operation(r.calls, in, out, int64(call), int64(r.now())))
 }
 
 // step adds one to a counter.
 func (r *run) step(ctx context.Context, rng *rand.Rand, n *chubby.Client) {
-	path := counter(rng.IntN(counters))
+	path, start := counter(rng.IntN(counters)), r.now()
 	v, err := n.Add(ctx, path, 1, math.MaxInt64)
+	r.noteWrite(n, start, err)
 	done, uncertain := r.outcome(err)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -163,7 +161,7 @@ func (r *run) transfer(ctx context.Context, rng *rand.Rand, n *chubby.Client) {
 		return
 	}
 	seen := values(res)
-	r.add(&r.record.bank, start, false, oracle.Transfer{}, oracle.Balance{Values: seen})
+	r.add(&r.record.bank, start, oracle.Transfer{}, oracle.Balance{Values: seen})
 	from := rng.IntN(oracle.Accounts)
 	t := oracle.Transfer{From: from, To: (from + 1) % oracle.Accounts, Expected: seen}
 	text := func(i, more int) []byte { return []byte(fmt.Sprint(seen[i] + more)) }
@@ -175,14 +173,15 @@ func (r *run) transfer(ctx context.Context, rng *rand.Rand, n *chubby.Client) {
 		}, look...),
 		Else: look,
 	})
+	r.noteWrite(n, start, err)
 	switch done, uncertain := r.outcome(err); {
 	case done:
 		if !res.Succeeded {
 			r.count("transaction in vain")
 		}
-		r.add(&r.record.bank, start, false, t, oracle.Balance{Done: res.Succeeded, Values: values(res)})
+		r.add(&r.record.bank, start, t, oracle.Balance{Done: res.Succeeded, Values: values(res)})
 	case uncertain:
-		r.add(&r.record.bank, start, true, t, oracle.Balance{Unknown: true})
+		r.addUncertain(&r.record.bank, n, start, t, oracle.Balance{Unknown: true})
 	}
 }
 
@@ -193,8 +192,12 @@ func (r *run) file(ctx context.Context, rng *rand.Rand, n *chubby.Client, unique
 		c.New = fmt.Sprint(rng.IntN(5)) // a small number, so that Add and CompareAndSwap can succeed
 	}
 	c.Old = fmt.Sprint(rng.IntN(5))
-	start, value := r.now(), ""
-	var err error
+	_, _ = r.callFile(ctx, n, c) // the history has the outcome
+}
+
+// callFile makes the call c, and records it in the history of files.
+func (r *run) callFile(ctx context.Context, n *chubby.Client, c lincheck.FileCall) (value string, err error) {
+	start := r.now()
 	switch c.Op {
 	case lincheck.Get:
 		var e chubby.Entry
@@ -211,22 +214,27 @@ func (r *run) file(ctx context.Context, rng *rand.Rand, n *chubby.Client, unique
 	case lincheck.Delete:
 		err = n.Delete(ctx, c.Path)
 	}
+	if c.Op != lincheck.Get {
+		r.noteWrite(n, start, err)
+	}
 	a := lincheck.FileAnswer{}
 	switch done, uncertain := r.outcome(err); {
 	case done:
 		a.Value = value
 	case uncertain:
-		a.Unknown = true
+		if c.Op != lincheck.Get {
+			r.addUncertain(&r.record.files, n, start, c, lincheck.FileAnswer{Unknown: true})
+		}
+		return "", err
 	case errors.Is(err, chubby.ErrNotFound):
 		a.Missing = true
 	case errors.Is(err, chubby.ErrConflict), errors.Is(err, chubby.ErrNotNumber):
 		a.Refused = true
 	default:
-		return // certainly not applied; if it was applied anyway, the linearizability check fails
+		return "", err // certainly not applied; if it was applied anyway, the linearizability check fails
 	}
-	if !a.Unknown || c.Op != lincheck.Get {
-		r.add(&r.record.files, start, a.Unknown, c, a)
-	}
+	r.add(&r.record.files, start, c, a)
+	return value, err
 }
 
 func operation(client int, in, out any, call, ret int64) porcupine.Operation {

@@ -128,14 +128,15 @@ func (r *run) judgeDeadHolder(ctx context.Context, path string, renewed func() b
 
 // killHolders kills one lock holder after the other and checks that its lock moves, concurrently
 // with all faults. An election may extend the leases if a fault other than load came with it,
-// because that fault may have killed the Raft leader or cut it off from its successor.
+// because that fault may have killed the Raft leader or cut it off from its successor. The
+// Raft leader also extends the leases while its disk is stalled.
 func (r *run) killHolders(ctx context.Context) {
 	term, harmed := r.term(), false
 	renewed := func() bool {
 		before, harmedBefore := term, harmed
 		term, harmed = r.term(), r.harming.Load() > 0
 		begun := r.harmBegun.Swap(false)
-		return term != before && (begun || harmed || harmedBefore)
+		return r.slowDisks.Load() || term != before && (begun || harmed || harmedBefore)
 	}
 	for ; ctx.Err() == nil; pause(ctx, r.plan.Lease) {
 		r.judgeDeadHolder(ctx, "/dead", renewed)

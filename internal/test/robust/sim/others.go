@@ -135,7 +135,8 @@ func (m *killableNetwork) Dial(ctx context.Context, addr string) (net.Conn, erro
 
 // killCachingClient kills a client that caches files that others write, while the cell has no other
 // fault. The writers of these files wait for the end of the client's cache lease. No other call may
-// wait, above all not an Unlock through the same node, or the next holder of that lock.
+// wait, above all not an Unlock through the same node, or the next holder of that lock. One of the
+// writers gives up, and its write must not take effect after its next write.
 func (r *run) killCachingClient() {
 	const soon = 500 * time.Millisecond
 	lead, begun := r.leader(), r.begun.Load()
@@ -152,6 +153,7 @@ func (r *run) killCachingClient() {
 	defer client.Close() // the client reaches no member by then
 	defer die()
 	const files = 8
+	const abandoned = "/kept/abandoned"
 	hot := func(i int) string { return fmt.Sprint("/kept/", i) }
 	for i := range files {
 		if _, err := follower.Set(ctx, hot(i), nil); err != nil {
@@ -160,6 +162,9 @@ func (r *run) killCachingClient() {
 		if _, err := client.Get(ctx, hot(i)); err != nil {
 			return
 		}
+	}
+	if _, err := client.Get(ctx, abandoned); !errors.Is(err, chubby.ErrNotFound) {
+		return
 	}
 	held, err := follower.Lock(ctx, "/handed/over")
 	if err != nil {
@@ -191,7 +196,7 @@ func (r *run) killCachingClient() {
 	start := time.Now()
 	err = held.Unlock(ctx)
 	took, g := time.Since(start), <-next
-	writers.Wait()
+	r.abandonBlockedWrite(ctx, follower, abandoned, writers.Wait)
 	if r.begun.Load() != begun || r.term() != term ||
 		held.GoneReason() != nil && !errors.Is(held.GoneReason(), chubby.ErrNotHeld) {
 		return // there was other trouble

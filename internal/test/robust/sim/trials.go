@@ -36,6 +36,8 @@ var trials = map[Kind]func(*run, Fault) bool{
 	Silence:  (*run).stallHomeMember,
 	Load:     (*run).loadAllNodes,
 	Takeover: (*run).freezeLeaderOfPair,
+
+	SlowDisks: (*run).slowAllDisks,
 }
 
 // membersByID returns the members as a node knows them.
@@ -484,6 +486,50 @@ func (r *run) cloneMember(f Fault) bool {
 	defer cancel()
 	if _, err := r.place(f.Node).Set(ctx, "/cloned", nil); err != nil {
 		r.fail("%s was copied, the copy has stopped, and %s takes no call: %v", id, id, err)
+	}
+	return true
+}
+
+// slowAllDisks makes each write to any disk take 1.5 s, as when cloud volumes run out of credits
+// together. An election would fail on such disks, and a renewal needs no disk. So the Raft leader must
+// stay, and holders on a member and on a remote client must keep their locks.
+func (r *run) slowAllDisks(f Fault) bool {
+	const takes = 1500 * time.Millisecond
+	if r.plan.Witness {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	defer cancel()
+	places := []int{f.Node, r.plan.Nodes}
+	var held []context.Context
+	for _, place := range places {
+		// The plan's lease may be shorter than one write.
+		s, err := r.place(place).NewSession(ctx, chubby.SessionOptions{Lease: defaultLease})
+		if err != nil {
+			return false
+		}
+		defer s.Close(ctx)
+		l, err := s.Lock(ctx, fmt.Sprint("/slow/", place))
+		if err != nil {
+			return false
+		}
+		held = append(held, l.Context())
+	}
+	time.Sleep(f.For)
+	r.slowDisks.Store(true)
+	defer r.slowDisks.Store(false)
+	for i := range r.plan.Nodes {
+		r.cell.SlowDisk(i, takes)
+	}
+	time.Sleep(2 * defaultLease) // the callers keep the disks busy
+	for i := range r.plan.Nodes {
+		r.cell.SlowDisk(i, 0)
+	}
+	time.Sleep(takes) // until the last slow write has returned
+	for i, place := range places {
+		if held[i].Err() != nil {
+			r.fail("all disks took %v, and the holder at %s had to stop: %v", takes, r.placeName(place), context.Cause(held[i]))
+		}
 	}
 	return true
 }

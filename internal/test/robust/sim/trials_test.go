@@ -11,6 +11,12 @@ import (
 // seeds until the situation that the scenario provokes has occurred the given number of times.
 func quietly(t *testing.T, kind Kind, times int) {
 	t.Helper()
+	quietlyUntil(t, kind, string(kind), times)
+}
+
+// quietlyUntil is quietly, but counts the given event. If kind is empty, the cells have no scenario.
+func quietlyUntil(t *testing.T, kind Kind, event string, times int) {
+	t.Helper()
 	seen := 0
 	for seed := uint64(1); seen < times && seed < 20; seed++ {
 		r := &run{plan: NewPlan(seed, time.Second)}
@@ -27,7 +33,7 @@ func quietly(t *testing.T, kind Kind, times int) {
 		if t.Failed() {
 			t.Fatalf("the plan was %v", r.plan)
 		}
-		seen += r.tally[string(kind)]
+		seen += r.tally[event]
 	}
 	if seen < times {
 		t.Errorf("its moment came %d times, want %d", seen, times)
@@ -82,3 +88,12 @@ func TestDeadHoldersLockIsReleasedUnderLoad(t *testing.T) { quietly(t, Load, 3) 
 
 // When the Raft leader of two nodes with a witness freezes, its peer takes over.
 func TestPeerOfFrozenLeaderTakesOver(t *testing.T) { quietly(t, Takeover, 2) }
+
+// Holders with the default lease keep their locks while each write to any disk takes 1.5 s.
+func TestHoldersKeepLocksWhenAllDisksAreSlow(t *testing.T) { quietly(t, SlowDisks, 2) }
+
+// A write that times out while it waits for a dead caching client does not take effect after its
+// client's next write.
+func TestAbandonedWriteDoesNotFollowNextWrite(t *testing.T) {
+	quietlyUntil(t, "", "blocked write abandoned", 2)
+}
