@@ -22,6 +22,7 @@ func TestOf(t *testing.T) {
 		{name: "open session", c: command.Command{Kind: command.KindOpenSession, Session: 3}},
 		{name: "close session", c: command.Command{Kind: command.KindCloseSession, Session: 3}, ends: []uint64{3}},
 		{name: "expire sessions", c: command.Command{Kind: command.KindExpireSessions, Sessions: []uint64{3, 4}}, ends: []uint64{3, 4}},
+		{name: "crash", c: command.Command{Kind: command.KindExpireSessions, Sessions: []uint64{3, command.CrashMark}}, ends: []uint64{3}},
 		{name: "clear delay", c: command.Command{Kind: command.KindClearDelay, Path: "/a/b"}, paths: a},
 		{name: "set", c: command.Command{Kind: command.KindSet, Path: "/a/b"}, paths: a},
 		{name: "compare and swap", c: command.Command{Kind: command.KindCompareAndSwap, Path: "/a/b"}, paths: a},
