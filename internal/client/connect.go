@@ -124,7 +124,7 @@ func (r *Backend) startHedgeTimer(s hedgeSchedule, answeredAt time.Time) (hedge 
 	if addrs := len(r.mu.links); addrs == 1 || !r.hasWorkingHome() {
 		hedge = time.After(time.Until(s.next(lease, addrs, answeredAt)))
 	}
-	return hedge, r.mu.changed
+	return hedge, r.mu.changed.Next()
 }
 
 // hedgeSchedule decides when one call of connect starts its attempts.

@@ -47,7 +47,7 @@ func (r *Backend) startDiscovery(c *memberConn) bool {
 			r.discovering.Store(false)
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			r.notifyChange() // wake Meet, which waits for the result
+			r.mu.changed.Fire() // wake Meet, which waits for the result
 		}()
 		r.discoverMembers(c)
 		sleep(r.ctx, discoverPause, nil)
@@ -105,7 +105,7 @@ func (r *Backend) discoverMembers(c *memberConn) {
 		r.mu.links = append(r.mu.links, l)
 	}
 	r.mu.links = append(r.mu.links, added...)
-	r.notifyChange()
+	r.mu.changed.Fire()
 	r.mu.Unlock()
 	for _, l := range removed {
 		l.cancel()

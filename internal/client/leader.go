@@ -34,7 +34,7 @@ func (r *Backend) Line(ctx context.Context) (cell.Line, error) {
 	defer cancel()
 	for {
 		r.mu.Lock()
-		changed, conns := r.mu.changed, r.members()
+		changed, conns := r.mu.changed.Next(), r.members()
 		r.mu.Unlock()
 		if c := r.findLeader(ctx, conns); c != nil {
 			return leaderConn{c}, nil
