@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby/chubbytest/internal/stacks"
+	"github.com/chubbygo/chubby/internal/base/life"
 )
 
 const (
@@ -35,12 +36,10 @@ func (s *simulation) startLoad() {
 			if calls == loadBurst {
 				interval = max(interval, s.patience()/10)
 			}
-			select {
-			case <-ctx.Done():
+			if !life.Sleep(ctx, interval) {
 				return
-			case <-time.After(interval):
-				s.load.spawn(func() { s.callTest("Load", label, s.service.Load) })
 			}
+			s.load.spawn(func() { s.callTest("Load", label, s.service.Load) })
 		}
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/chubbygo/chubby/internal/base/life"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
 
@@ -55,11 +56,7 @@ func (c *memberConn) followWaiting(lost <-chan struct{}) func() time.Time {
 		if !sessionLost && !c.checkUnanswered.Load() {
 			at = c.lastWaiting()
 		}
-		select {
-		case <-lost:
-			sessionLost = true
-		default:
-		}
+		sessionLost = life.IsClosed(lost)
 		return at
 	}
 }

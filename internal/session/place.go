@@ -3,6 +3,8 @@ package session
 import (
 	"context"
 	"sync"
+
+	"github.com/chubbygo/chubby/internal/base/life"
 )
 
 // Place identifies one Lock call in its lock's queue. A Client otherwise knows only the position of
@@ -48,12 +50,8 @@ func QueuedCall(ctx context.Context) (session, seq uint64) {
 	if ctx == nil { // the call that asks will refuse it
 		return 0, 0
 	}
-	if p, ok := ctx.Value(placeKey{}).(*Place); ok {
-		select {
-		case <-p.queued:
-			return p.call.session, p.call.seq
-		default:
-		}
+	if p, ok := ctx.Value(placeKey{}).(*Place); ok && life.IsClosed(p.queued) {
+		return p.call.session, p.call.seq
 	}
 	return 0, 0
 }

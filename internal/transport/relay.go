@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/chubbygo/chubby/internal/base/life"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/protocol/witness"
 	"github.com/chubbygo/chubby/internal/transport/dns"
@@ -230,14 +231,7 @@ func (l *link) replaceWithDirect(s *Stream) {
 	if pause > 0 {
 		l.p.logBrokenRoute(s.relayedBy, errLargePacketsLost)
 	}
-	for ; ; pause = directProbeInterval {
-		timer := time.NewTimer(pause)
-		select {
-		case <-timer.C:
-		case <-s.ctx.Done():
-			timer.Stop()
-			return
-		}
+	for ; life.Sleep(s.ctx, pause); pause = directProbeInterval {
 		direct, err := l.p.dialDirect(l.p.ctx, l.purpose)
 		if err == nil {
 			direct = l.p.adoptStream(direct)
