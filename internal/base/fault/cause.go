@@ -51,6 +51,14 @@ func AddLockLost(err error) error {
 	return fmt.Errorf("%w: %w", ErrLockLost, err)
 }
 
+// AddUncertain returns err with ErrUncertain in its chain, for a call that may have had an effect.
+func AddUncertain(err error) error {
+	if errors.Is(err, ErrUncertain) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", ErrUncertain, err)
+}
+
 // Hide returns an error with the text and the chain of err, in which errors.Is finds none of
 // targets.
 func Hide(err error, targets ...error) error { return &hidingError{err, targets} }
