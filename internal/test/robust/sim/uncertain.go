@@ -17,7 +17,7 @@ import (
 )
 
 // This file checks that an uncertain write cannot take effect after a later write of its session; see
-// "After ErrUncertain" in docs/guarantees.md.
+// "Writes" in docs/guarantees.md.
 //
 // All recorded writes use the default session of a Client. The order continues in the Client's next
 // default session, because no caller uses LockDelay there, no node has Rejoin, and the cell is never
