@@ -33,17 +33,14 @@ func (n *Node) runAgeRefresher() {
 			behind = true
 			n.freshness.current.Swap(newUpToDatePeriod()).end()
 		}
-		t := time.NewTimer(n.refreshPause(idle))
 		select {
-		case <-t.C:
+		case <-time.After(n.refreshPause(idle)):
 		case <-n.freshness.wake:
 		case <-changed:
 			refreshedAt = time.Time{}
 		case <-n.Life().Done():
-			t.Stop()
 			return
 		}
-		t.Stop()
 	}
 }
 
