@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/chubbygo/chubby/internal/base/life"
 )
 
 // unlistedIdleTime is how long the record of a server outside the configuration must be unused
@@ -20,14 +22,7 @@ const unlistedIdleTime = 10 * time.Second
 // kinds of server are outside the configuration too: a server whose addition is not committed yet,
 // and a leader that joined while this node was behind.
 func (t *Transport) dropUnlistedPeer(p *peer) {
-	tick := time.NewTicker(unlistedIdleTime)
-	defer tick.Stop()
-	for !p.inConfiguration() {
-		select {
-		case <-tick.C:
-		case <-p.ctx.Done():
-			return
-		}
+	for !p.inConfiguration() && life.Sleep(p.ctx, unlistedIdleTime) {
 		joins := slices.ContainsFunc(t.latestServers(), func(s raft.Server) bool { return s.ID == p.id })
 		t.mu.Lock()
 		if !joins && !p.used && !p.inConfiguration() && t.mu.peers[p.id] == p {

@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 	"sync"
-	"time"
 
 	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/base/life"
 	"github.com/chubbygo/chubby/internal/base/pace"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 )
@@ -62,12 +62,7 @@ func (r *keepAliveRelay) takePending() []*pendingKeepAlive {
 // sendPending waits for the next tick, sends the pending KeepAlives to the Raft leader, and gives
 // each client its response.
 func (r *keepAliveRelay) sendPending() {
-	t := time.NewTimer(pace.UntilNextTick(pace.Tick))
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-r.node.Halted():
-	}
+	_ = life.Pause(r.node.Life(), r.node, pace.UntilNextTick(pace.Tick)) // shorter if the node stops
 	list := r.takePending()
 	ctx, cancel := context.WithTimeout(r.node.Life(), wire.AnswerTime)
 	defer cancel()

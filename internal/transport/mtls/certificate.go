@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/chubbygo/chubby/internal/base/life"
 )
 
 // certificateRefreshInterval is how often the user's certificate callbacks are called again. While
@@ -194,15 +196,8 @@ func (s *Security) NeedsRefresh() bool { return s != nil && s.ownCert.hasCallbac
 // RunRefresh keeps the result of Validity up to date while there is no handshake. It returns when
 // ctx is cancelled.
 func (s *Security) RunRefresh(ctx context.Context) {
-	tick := time.NewTicker(certificateRefreshInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			s.ownCert.refresh()
-		case <-ctx.Done():
-			return
-		}
+	for life.Sleep(ctx, certificateRefreshInterval) {
+		s.ownCert.refresh()
 	}
 }
 
