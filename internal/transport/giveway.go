@@ -42,8 +42,8 @@ func (t *Transport) GivesWay() bool {
 	return 2*keptUp > voters
 }
 
-// hasKeptUp reports whether another voter has stored all entries, and the last ones within StallTime.
-// A witness has no disk, so it counts if it could vote for another node.
+// hasKeptUp reports whether another voter has stored all entries, and the last ones within StallTime,
+// including the round trip and any queue. A witness has no disk, so it counts if it could elect another node.
 func (t *Transport) hasKeptUp(id raft.ServerID) bool {
 	if v := t.cfg.Witness; witness.Is(id) {
 		return v == nil || !v.Alone(id, t.ledTerm.Load()) && !v.View().Down()
