@@ -55,3 +55,15 @@ func TestTransferIsAdvisedOnlyWithFastQuorum(t *testing.T) {
 		}
 	}
 }
+
+// A write that any busy machine can have does not hide the advice for a Raft leader with a broken network.
+func TestMildlySlowDiskKeepsAdviceForStalledFollowers(t *testing.T) {
+	f := healthy(3)
+	f.status(1).Stalled, f.status(2).Stalled, f.status(2).SlowestWrite = true, true, 150*time.Millisecond
+	for _, found := range Evaluate(f.answers, f.view).Findings {
+		if found.Kind == Stalled && strings.Contains(found.Cure, "transfer") {
+			return
+		}
+	}
+	t.Error("no finding advises a transfer")
+}
