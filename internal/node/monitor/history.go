@@ -30,7 +30,7 @@ const (
 	Crashed
 )
 
-// Event is an entry of a History. An Event that LastHour returns takes at most maxEventBytes.
+// Event is an entry of a History. An Event that LastHour returns takes at most 256 bytes.
 type Event struct {
 	At                time.Time
 	Lasted            time.Duration // for an Open event, the duration so far
@@ -43,9 +43,8 @@ type Event struct {
 }
 
 const (
-	maxEventBytes = 256
-	maxTextBytes  = 160 // for Path, Who and Before together; the struct takes the rest
-	maxNameBytes  = 40
+	maxTextBytes = 160 // for Path, Who and Before together; the struct takes the rest
+	maxNameBytes = 40
 	// maxEventsPerMinute is how many events of one Kind a History records in a minute. If a machine
 	// with a thousand sessions dies, the history gets a few events and a count.
 	maxEventsPerMinute = 4

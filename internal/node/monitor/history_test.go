@@ -34,7 +34,7 @@ func TestHistoryStaysWithinMemoryBound(t *testing.T) {
 			size += uintptr(events.maxEvents) * unsafe.Sizeof(Event{})
 			for _, e := range events.LastHour() {
 				texts := len(e.Path) + len(e.Who) + len(e.Before)
-				if int(unsafe.Sizeof(e))+texts > maxEventBytes || !utf8.ValidString(e.Path+e.Who+e.Before) {
+				if int(unsafe.Sizeof(e))+texts > 256 || !utf8.ValidString(e.Path+e.Who+e.Before) {
 					t.Fatalf("%d bytes: %+v", int(unsafe.Sizeof(e))+texts, e)
 				}
 				size += uintptr(texts)
