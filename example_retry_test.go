@@ -2,7 +2,6 @@ package chubby_test
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"log"
@@ -23,62 +22,57 @@ func Example_retryCounter() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 
+	// wasMade reports whether an uncertain Txn, which creates marker, has taken effect.
+	wasMade := func(marker string) (bool, error) {
+		// Step 2: once the cell has responded to a later write, the Txn can no longer take effect.
+		if err := node.Delete(ctx, marker+".missing"); err != nil && !errors.Is(err, chubby.ErrNotFound) {
+			return false, err
+		}
+		// Step 3: so this read is final.
+		_, err := node.Stat(ctx, marker)
+		if errors.Is(err, chubby.ErrNotFound) {
+			return false, nil
+		}
+		return err == nil, err
+	}
+
+	// addOnce adds 1 to a counter. If its error matches ErrUncertain, ask wasMade again later. After any
+	// other error, it has added nothing.
+	addOnce := func(counter, marker string) error {
+		for made := false; !made; {
+			// Step 1: create the marker together with the change.
+			attempt, cancel := context.WithTimeout(ctx, 5*time.Second)
+			_, err := node.Txn(attempt, chubby.Txn{Then: []chubby.Op{
+				chubby.OpAdd(counter, 1, math.MaxInt64),
+				chubby.OpCreate(marker, nil, chubby.CreateOptions{}),
+			}})
+			cancel()
+			if err == nil {
+				break
+			}
+			if !errors.Is(err, chubby.ErrUncertain) {
+				return err
+			}
+			if made, err = wasMade(marker); err != nil {
+				return fmt.Errorf("%w: %w", chubby.ErrUncertain, err)
+			}
+		}
+		// Step 4: the counter is right even if this fails.
+		if err := node.Delete(ctx, marker); err != nil {
+			log.Printf("%s may be left over: %v", marker, err)
+		}
+		return nil
+	}
+
 	if _, err := node.Set(ctx, "/sold", []byte("0")); err != nil {
 		log.Fatal(err)
 	}
-	for range 3 {
-		if err := addOnce(ctx, node.Client, "/sold"); err != nil {
+	for _, order := range []string{"4711", "4712", "4713"} {
+		if err := addOnce("/sold", "/requests/"+order); err != nil {
 			log.Fatal(err)
 		}
 	}
 	sold, err := node.Get(ctx, "/sold")
 	fmt.Println(string(sold.Data), err)
 	// Output: 3 <nil>
-}
-
-// addOnce adds 1 to a counter. If its error matches ErrUncertain, it could not learn the outcome.
-// After any other error, it has added nothing.
-func addOnce(ctx context.Context, c *chubby.Client, counter string) error {
-	marker := "/requests/" + rand.Text()
-	for made := false; !made; {
-		// Step 1: create the marker together with the change.
-		attempt, cancel := context.WithTimeout(ctx, 5*time.Second)
-		_, err := c.Txn(attempt, chubby.Txn{Then: []chubby.Op{
-			chubby.OpAdd(counter, 1, math.MaxInt64),
-			chubby.OpCreate(marker, nil, chubby.CreateOptions{}),
-		}})
-		cancel()
-		if err == nil {
-			break
-		}
-		if !errors.Is(err, chubby.ErrUncertain) {
-			return err
-		}
-		if made, err = wasMade(ctx, c, marker); err != nil {
-			return fmt.Errorf("%w: %w", chubby.ErrUncertain, err)
-		}
-	}
-	// Step 4: the counter is right even if this fails.
-	if err := c.Delete(ctx, marker); err != nil {
-		log.Printf("%s may be left over: %v", marker, err)
-	}
-	return nil
-}
-
-// wasMade reports whether the uncertain Txn that creates marker has taken effect.
-func wasMade(ctx context.Context, c *chubby.Client, marker string) (bool, error) {
-	// Step 2: once the cell has responded to a later write, the Txn can no longer take effect.
-	err := chubby.ErrUncertain
-	for errors.Is(err, chubby.ErrUncertain) {
-		err = c.Delete(ctx, marker+".missing")
-	}
-	if !errors.Is(err, chubby.ErrNotFound) {
-		return false, err
-	}
-	// Step 3: so this read is final.
-	_, err = c.Stat(ctx, marker)
-	if errors.Is(err, chubby.ErrNotFound) {
-		return false, nil
-	}
-	return err == nil, err
 }
