@@ -23,7 +23,7 @@ func Example_retryCounter() {
 	defer cancel()
 
 	// wasMade reports whether an uncertain Txn, which creates marker, has taken effect.
-	wasMade := func(marker string) (bool, error) {
+	wasMade := func(ctx context.Context, marker string) (bool, error) {
 		// Step 2: once the cell has responded to a later write, the Txn can no longer take effect.
 		if err := node.Delete(ctx, marker+".missing"); err != nil && !errors.Is(err, chubby.ErrNotFound) {
 			return false, err
@@ -36,8 +36,8 @@ func Example_retryCounter() {
 		return err == nil, err
 	}
 
-	// addOnce adds 1 to a counter. If its error matches ErrUncertain, ask wasMade again later. After any
-	// other error, it has added nothing.
+	// addOnce adds 1 to a counter. If its error matches ErrUncertain, ask wasMade again later, with a
+	// new context, because ctx has usually ended by then. After any other error, it has added nothing.
 	addOnce := func(counter, marker string) error {
 		for made := false; !made; {
 			// Step 1: create the marker together with the change.
@@ -53,7 +53,7 @@ func Example_retryCounter() {
 			if !errors.Is(err, chubby.ErrUncertain) {
 				return err
 			}
-			if made, err = wasMade(marker); err != nil {
+			if made, err = wasMade(ctx, marker); err != nil {
 				return fmt.Errorf("%w: %w", chubby.ErrUncertain, err)
 			}
 		}
