@@ -13,6 +13,9 @@ const (
 	// single pause must be forgotten soon, or it would slow the next failover.
 	samplePeriod  = 500 * time.Millisecond
 	samplePeriods = 9
+
+	// ResponseMemory is the least time for which an AdaptiveTimeout remembers a response.
+	ResponseMemory = (samplePeriods - 1) * samplePeriod
 )
 
 // AdaptiveTimeout is a timeout that follows the slowest recent response of other members. Only

@@ -61,3 +61,23 @@ func TestCatchUpFillsLinkAfterLargeWrites(t *testing.T) {
 		t.Log("took", time.Since(began))
 	})
 }
+
+// The requests for a member whose disk takes 5 s leave in bursts. They must not grow until they fill the
+// Raft leader's link, although the leader forgets a slow heartbeat between two bursts.
+func TestVerySlowDiskCausesNoElection(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
+	synctest.Test(t, func(t *testing.T) {
+		cell := newCell(t, 3)
+		leader := cell.Node(0)
+		term := leader.Status().Term
+		cell.net.SetLink("n0", poorlink.Link{Rate: 10 * poorlink.Mbit, Queue: 400 * time.Millisecond})
+		cell.SlowDisk(2, 5*time.Second)
+		defer cell.SlowDisk(2, 0)
+		for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+			writeValues(t, leader.Client, 1, 1000)
+		}
+		if got := leader.Status().Term; got != term {
+			t.Errorf("the Raft term is %d, want %d", got, term)
+		}
+	})
+}
