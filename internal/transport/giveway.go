@@ -49,5 +49,6 @@ func (t *Transport) hasKeptUp(id raft.ServerID) bool {
 		return v == nil || !v.Alone(id, t.ledTerm.Load()) && !v.View().Down()
 	}
 	match, _, ok := t.Matched(id) // ok is false for this node
-	return ok && match >= t.raft().LastIndex() && !t.peer(id, "").slow.Load()
+	return ok && match >= t.raft().LastIndex() &&
+		time.Duration(t.peer(id, "").appendTime.Load()) <= StallTime(t.cfg.Heartbeat)
 }

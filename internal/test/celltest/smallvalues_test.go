@@ -70,14 +70,19 @@ func TestSmallWritesDoNotPileUpAtSlowFollowers(t *testing.T) {
 	}
 }
 
-// Callers that each wait for their response share one log entry, and so one flush, in each round.
+// Callers that each wait for their response share one log entry, and so one flush, in each round. Where
+// entries overlap, they share up to eight.
 func TestWaitingCallersShareFlushes(t *testing.T) {
 	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
-	for _, c := range []struct{ roundTrip, flush time.Duration }{
-		{200 * time.Microsecond, 5 * time.Millisecond},
-		{20 * time.Millisecond, time.Millisecond},
+	for _, c := range []struct {
+		roundTrip, flush time.Duration
+		entries          uint64 // the most in a round
+	}{
+		{200 * time.Microsecond, 5 * time.Millisecond, 2},
+		{20 * time.Millisecond, 5 * time.Millisecond, 2},
+		{20 * time.Millisecond, time.Millisecond, 8},
 	} {
 		t.Run(fmt.Sprintf("round trip %v, flush %v", c.roundTrip, c.flush), func(t *testing.T) {
 			inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -100,8 +105,8 @@ func TestWaitingCallersShareFlushes(t *testing.T) {
 				if got, want := time.Since(began), rounds*step*5/4; got > want {
 					t.Errorf("the writes took %v, want at most %v", got, want)
 				}
-				if got := leader.Status().CommitIndex - first; got > 2*rounds {
-					t.Errorf("the writes took %d log entries, want at most %d", got, 2*rounds)
+				if got := leader.Status().CommitIndex - first; got > c.entries*rounds {
+					t.Errorf("the writes took %d log entries, want at most %d", got, c.entries*rounds)
 				}
 			}, withoutLog)
 		})

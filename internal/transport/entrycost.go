@@ -1,0 +1,41 @@
+package transport
+
+import (
+	"slices"
+	"time"
+)
+
+// A heartbeat is short, and its response needs no disk. So the fastest recent heartbeat shows how far
+// away a member is, and the rest of an entry's time goes to links, queues and the member's disk.
+
+// heartbeatTrips holds the round trips of the last heartbeats to a peer, newest first.
+type heartbeatTrips [16]time.Duration
+
+// recordHeartbeatTrip records how long the response to a heartbeat took.
+func (p *peer) recordHeartbeatTrip(took time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	trips := &p.mu.heartbeatTrips
+	copy(trips[1:], trips[:])
+	trips[0] = took
+}
+
+// EntryCost returns the most that a member took for its last entries, or is taking now, beyond its
+// distance. farthest is the greatest distance. A member's distance is the round trip of its fastest
+// recent heartbeat, or 0 until it has had enough of them.
+func (t *Transport) EntryCost() (cost, farthest time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, p := range t.mu.peers {
+		p.mu.Lock()
+		if p.mu.inConfiguration {
+			took, distance := time.Duration(p.appendTime.Load()), slices.Min(p.mu.heartbeatTrips[:])
+			if since := p.mu.progress.pendingSince; !since.IsZero() {
+				took = max(took, time.Since(since))
+			}
+			cost, farthest = max(cost, took-distance), max(farthest, distance)
+		}
+		p.mu.Unlock()
+	}
+	return cost, farthest
+}
