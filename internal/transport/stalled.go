@@ -26,9 +26,7 @@ func (e stalledHandshakeError) Unwrap() error { return e.error }
 // RunsUnreached reports whether a server's process runs although no handshake with it ends. It does
 // not block: it starts a probe if needed, and later calls have the result.
 func (t *Transport) RunsUnreached(id raft.ServerID) bool {
-	t.mu.Lock()
-	p := t.mu.peers[id]
-	t.mu.Unlock()
+	p := t.findPeer(id)
 	if p == nil {
 		return false
 	}
@@ -53,7 +51,7 @@ func (t *Transport) RunsUnreached(id raft.ServerID) bool {
 // closesSilentConn reports whether the process at addr closes an idle connection after as long as a
 // node would. A proxy without a node behind it closes the connection sooner.
 func (t *Transport) closesSilentConn(ctx context.Context, addr string) bool {
-	conn, err := t.connect(ctx, addr)
+	conn, err := t.connectWith(ctx, t.dial, addr)
 	if err != nil {
 		return false
 	}

@@ -127,12 +127,12 @@ func (h *callChecker) checkTxn(c *command.Command) error {
 	return nil
 }
 
-func (h *callChecker) checkConditions(checkConditions []command.Cond) error {
-	if len(checkConditions) > rule.TxnMax {
-		return fmt.Errorf("%w: %d conditions", fault.ErrBadOptions, len(checkConditions))
+func (h *callChecker) checkConditions(conds []command.Cond) error {
+	if len(conds) > rule.TxnMax {
+		return fmt.Errorf("%w: %d conditions", fault.ErrBadOptions, len(conds))
 	}
-	for i := range checkConditions {
-		c := &checkConditions[i]
+	for i := range conds {
+		c := &conds[i]
 		if c.Kind == command.CondHolds {
 			continue // The path of this condition is only compared.
 		}

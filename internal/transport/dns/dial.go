@@ -121,7 +121,6 @@ func DialStaggered(ctx context.Context, addrs []string, dial DialFunc) (net.Conn
 		err  error
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	results := make(chan result)
 	running := 0
 	defer func() { // cancel first, so that the remaining dials end at once
