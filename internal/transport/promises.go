@@ -18,48 +18,71 @@ import (
 //
 // A cell with a witness does without this, because its next campaign can bypass a slow voter.
 
-// campaign is one attempt of this node to become the Raft leader.
+// campaign is one attempt of this node to become the Raft leader. The next attempt replaces it.
 type campaign struct {
-	request  any    // the pre-vote request, which raft sends to all voters, or the request to take over
-	term     uint64 // the term that it may begin
-	began    time.Time
-	promises sync.Map // raft.ServerID -> whether its promise still holds
+	preVote *raft.RequestPreVoteRequest // raft sends the same request to all voters; nil in a handover
+	term    uint64                      // the term that the campaign may begin
+	began   time.Time
+
+	mu struct {
+		sync.Mutex
+		promises map[raft.ServerID]bool // false once the voter's promise has ended
+	}
 }
 
-// joinCampaign returns the campaign to which request belongs, and forgets any other.
-func (t *Transport) joinCampaign(request any) *campaign {
-	if old, r := t.campaign.Load(), t.raft(); old.request != request && r != nil {
-		t.campaign.CompareAndSwap(old, &campaign{request: request, term: r.CurrentTerm() + 1, began: time.Now()})
-		t.cfg.Member.UpdateElectionTimer()
-	}
-	return t.campaign.Load()
+func newCampaign(preVote *raft.RequestPreVoteRequest, term uint64) *campaign {
+	c := &campaign{preVote: preVote, term: term, began: time.Now()}
+	c.mu.promises = make(map[raft.ServerID]bool)
+	return c
 }
 
 // voteWait returns how long to wait for a vote that is requested now. This node has made one or two
 // writes by then, and the voter needs two.
 func (c *campaign) voteWait() time.Duration { return 3 * time.Since(c.began) }
 
-// addPromise records a voter's promise, unless that has ended already.
-func (t *Transport) addPromise(c *campaign, id raft.ServerID) {
-	c.promises.LoadOrStore(id, true)
+// joinCampaign returns the campaign to which preVote belongs, and forgets any other. A handover has
+// no pre-vote, so nil always begins a campaign.
+func (t *Transport) joinCampaign(preVote *raft.RequestPreVoteRequest) *campaign {
+	if old, r := t.campaign.Load(), t.raft(); r != nil && (preVote == nil || preVote != old.preVote) {
+		t.campaign.CompareAndSwap(old, newCampaign(preVote, r.CurrentTerm()+1))
+		t.cfg.Member.UpdateElectionTimer()
+	}
+	return t.campaign.Load()
+}
+
+// recordPromise records whether a voter's promise holds. A promise that has ended stays so, because a
+// voter's response to the pre-vote can arrive after its vote has failed.
+func (t *Transport) recordPromise(c *campaign, id raft.ServerID, holds bool) {
+	c.mu.Lock()
+	held, known := c.mu.promises[id]
+	c.mu.promises[id] = holds && (held || !known)
+	c.mu.Unlock()
 	t.cfg.Member.UpdateElectionTimer()
+}
+
+// acceptPreVote records the promise of a granted pre-vote, before raft learns of the grant.
+//
+// Raft must hold its timer before it takes the grant and begins to flush. If both events wait, raft
+// takes them in random order, and it offers no way to learn that it has seen a new timeout. So raft
+// gets a millisecond. If raft is busy for longer, its old timer can expire during the flushes. Raft may
+// then give this term up and ask for pre-votes again, which costs time but is safe.
+func (t *Transport) acceptPreVote(c *campaign, id raft.ServerID) {
+	if t.recordPromise(c, id, true); t.AwaitsVotes() {
+		time.Sleep(time.Millisecond)
+	}
 }
 
 // watchPromise is called when a vote is requested. The caller reports the outcome to answered.
 func (t *Transport) watchPromise(id raft.ServerID, handover bool) (answered func(granted bool)) {
 	c := t.campaign.Load()
 	if handover {
-		t.addPromise(c, id)
-	}
-	settle := func(holds bool) {
-		c.promises.Store(id, holds)
-		t.cfg.Member.UpdateElectionTimer()
+		t.recordPromise(c, id, true)
 	}
 	// Raft's timer starts over when it is released, and covers the rest of the wait.
-	expiry := time.AfterFunc(c.voteWait()-t.controlTimeout, func() { settle(false) })
+	expiry := time.AfterFunc(c.voteWait()-t.controlTimeout, func() { t.recordPromise(c, id, false) })
 	return func(granted bool) {
 		if expiry.Stop() {
-			settle(granted)
+			t.recordPromise(c, id, granted)
 		}
 	}
 }
@@ -70,8 +93,10 @@ func (t *Transport) AwaitsVotes() bool {
 		return false
 	}
 	c, others, promised := t.campaign.Load(), t.otherVoters(), 0
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for _, id := range others {
-		if holds, _ := c.promises.Load(id); holds == true {
+		if c.mu.promises[id] {
 			promised++
 		}
 	}
