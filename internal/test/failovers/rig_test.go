@@ -4,11 +4,11 @@ import (
 	"context"
 	"math/rand/v2"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 // setting describes the network, the disks and the options of a measured cell.
@@ -16,6 +16,7 @@ type setting struct {
 	name      string
 	roundTrip time.Duration // varies by 20%
 	flush     time.Duration // varies by 25%
+	loss      float64       // the fraction of packets that are lost
 	lease     time.Duration // 0 means the default
 }
 
@@ -34,40 +35,20 @@ type failover struct {
 	holderStopped bool          // a lock's context was cancelled, on that follower or on a remote client
 }
 
-// rig is a cell of three voters that can fail over again and again.
+// rig is a cell that can fail over again and again. Its disks are instant between the measurements.
 type rig struct {
-	*testCell
+	*flushingCell
 	setting
-	presentFlush atomic.Int64 // a time.Duration, which is 0 between the measurements
 }
 
-func newRig(t *testing.T, s setting) *rig {
-	r := &rig{setting: s}
-	r.testCell = newTestCell(t, 3, func(o *chubby.Options) {
-		o.SessionLease = s.lease
-		next := o.Hooks.Storage
-		o.Hooks.Storage = func(op string) error {
-			r.delayStorage(op)
-			return next(op)
-		}
-	})
+func newRig(t *testing.T, voters int, s setting) *rig {
+	var network *memnet.Net
+	r := &rig{newFlushingCell(t, voters, func(o *chubby.Options) {
+		o.SessionLease, network = s.lease, o.Network.(*memnet.Host).Net()
+	}), s}
 	r.Delay(s.roundTrip*4/10, s.roundTrip*6/10)
+	network.Lose(s.loss)
 	return r
-}
-
-// setFlush makes a flush take d on average: three quarters in SlowDisk, and the rest in delayStorage.
-func (r *rig) setFlush(d time.Duration) {
-	r.presentFlush.Store(int64(d))
-	r.slowDisks(d * 3 / 4)
-}
-
-// delayStorage adds what SlowDisk lacks: jitter, and the second flush that bolt needs for a term or a vote.
-func (r *rig) delayStorage(op string) {
-	flush := time.Duration(r.presentFlush.Load())
-	if op == "vote" {
-		time.Sleep(flush)
-	}
-	time.Sleep(rand.N(flush/2 + 1))
 }
 
 // measureFailover lets the Raft leader die in the middle of writes, and restarts it after the failover.
@@ -81,7 +62,7 @@ func (r *rig) measureFailover(how death) failover {
 	remote := r.DialWith(func(o *chubby.DialOptions) { o.SessionLease = r.lease })
 	defer remote.Close()
 	memberLock, remoteLock := r.lock(r.Node(follower).Client, "/member"), r.lock(remote, "/remote")
-	r.setFlush(r.flush)
+	r.setFlushes(r.flush)
 	time.Sleep(rand.N(400 * time.Millisecond)) // The death comes at any time between two heartbeats.
 
 	var wg sync.WaitGroup
@@ -103,7 +84,7 @@ func (r *rig) measureFailover(how death) failover {
 	time.Sleep(max(time.Second-f.pause, 0) + 4*r.roundTrip) // Renewals may come later than the write.
 	f.terms, f.holderStopped = r.term(follower)-term, memberHeld.Err() != nil || remoteHeld.Err() != nil
 
-	r.setFlush(0)
+	r.setFlushes(0)
 	wg.Wait()
 	r.Heal()
 	_ = memberLock.Unlock(r.within(time.Minute)) // A short lease may have expired.

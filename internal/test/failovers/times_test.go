@@ -9,12 +9,16 @@ import (
 	"time"
 )
 
-var failoverCount = flag.Int("failovers", 2, "how many failovers TestFailoverTimes measures for each row")
+var (
+	failoverCount = flag.Int("failovers", 2, "how many failovers TestFailoverTimes measures for each row")
+	voterCount    = flag.Int("voters", 3, "how many voters the cells of TestFailoverTimes have")
+)
 
 var settings = []setting{
 	{name: "one-zone", roundTrip: 500 * time.Microsecond, flush: time.Millisecond},
 	{name: "three-zones", roundTrip: 2 * time.Millisecond, flush: 10 * time.Millisecond},
 	{name: "regions", roundTrip: 70 * time.Millisecond, flush: time.Millisecond},
+	{name: "lossy", roundTrip: 2 * time.Millisecond, flush: 10 * time.Millisecond, loss: 0.02},
 	{name: "short-lease", roundTrip: 2 * time.Millisecond, flush: 10 * time.Millisecond, lease: time.Second},
 }
 
@@ -22,7 +26,7 @@ var settings = []setting{
 // each other.
 const failoversPerCell = 5
 
-// Three voters accept writes again after each death of their Raft leader, and the test logs how soon.
+// A cell accepts writes again after each death of its Raft leader, and the test logs how soon.
 func TestFailoverTimes(t *testing.T) {
 	skipUnlessSlow(t)
 	for _, s := range settings {
@@ -31,7 +35,7 @@ func TestFailoverTimes(t *testing.T) {
 				var results []failover
 				for left := *failoverCount; left > 0; left -= failoversPerCell {
 					synctest.Test(t, func(t *testing.T) {
-						r := newRig(t, s)
+						r := newRig(t, *voterCount, s)
 						for range min(left, failoversPerCell) {
 							results = append(results, r.measureFailover(how))
 						}
