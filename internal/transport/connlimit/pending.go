@@ -1,6 +1,7 @@
 package connlimit
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -101,14 +102,12 @@ func (l *Pending) evict(newcomer string) time.Duration {
 }
 
 // HostOf returns the host of an address. For IPv6 it returns the /64 network, because one host can
-// use any address in it.
+// use any address in it. For nil it returns "".
 func HostOf(a net.Addr) string {
-	if a == nil {
-		return ""
-	}
-	ap, err := netip.ParseAddrPort(a.String())
+	text := fmt.Sprint(a) // a.String would panic for nil, and may for a nil pointer
+	ap, err := netip.ParseAddrPort(text)
 	if err != nil {
-		host, _, _ := net.SplitHostPort(a.String())
+		host, _, _ := net.SplitHostPort(text)
 		return host
 	}
 	ip := ap.Addr().Unmap().WithZone("")
