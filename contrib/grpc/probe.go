@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"sync"
@@ -57,7 +58,7 @@ const (
 func (p *prober) awaitFrozen(ctx context.Context, former *serving.Leader, peer net.Addr) bool {
 	// A DNS name may be gone while its server still finishes calls. But the program's own dialer may
 	// understand only the published address.
-	addr := peer.String()
+	addr := fmt.Sprint(peer) // a connection of the program's dialer may give a nil pointer
 	if p.dialer != nil {
 		addr = cmp.Or(serving.HostPort(former.Value), addr)
 	}

@@ -47,3 +47,20 @@ func TestFormerLeaderBehindMultiplexerLosesNoCall(t *testing.T) {
 		}
 	})
 }
+
+// nilAddrConn reports a nil pointer as its remote address, whose String method panics.
+type nilAddrConn struct{ net.Conn }
+
+func (nilAddrConn) RemoteAddr() net.Addr { return (*struct{ net.Addr })(nil) }
+
+// A slow call to a former leader finishes although the program's dialer gives connections without an address.
+func TestProbeAcceptsConnectionWithoutAddress(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		s.wrapDialled = func(conn net.Conn) net.Conn { return nilAddrConn{conn} }
+		s.linger = 10 * time.Second
+		s.after(time.Second, s.start(0).resign)
+		if got := s.call(s.dialLeader(), "Anywhere"); got.Code() != codes.OK {
+			t.Errorf("the call ends with %v", got)
+		}
+	})
+}

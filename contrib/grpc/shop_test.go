@@ -35,6 +35,8 @@ type shop struct {
 	linger time.Duration                               // delays each unary result after Leader.Unary
 	wrap   func(net.Listener) net.Listener             // wraps the listener of each server, unless it is nil
 
+	wrapDialled func(net.Conn) net.Conn // wraps each connection of a client, unless it is nil
+
 	orders atomic.Int32 // the unary calls that were executed
 	dials  atomic.Int32 // the connections that clients have tried to open
 }
@@ -127,7 +129,11 @@ func (s *shop) dial(target string, options ...grpc.DialOption) *grpc.ClientConn 
 	conn, err := grpc.NewClient(target, append(options, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 			s.dials.Add(1)
-			return dial(ctx, "tcp", addr)
+			conn, err := dial(ctx, "tcp", addr)
+			if err == nil && s.wrapDialled != nil {
+				conn = s.wrapDialled(conn)
+			}
+			return conn, err
 		}))...)
 	if err != nil {
 		s.t.Fatal(err)
