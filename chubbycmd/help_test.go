@@ -35,3 +35,11 @@ func TestDoctorGivesManualURLWithCitedPage(t *testing.T) {
 		}
 	})
 }
+
+// The help says that exit code 3 can have a local cause, and that only --json gives each leader's value one line.
+func TestHelpNamesLimitsForScripts(t *testing.T) {
+	runScript(t, []scriptLine{
+		{"help", exitDone, "or a local file cannot be read"},
+		{"help leader", exitDone, "can contain newlines, so use --json"},
+	})
+}
