@@ -14,6 +14,7 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/chubbygo/chubby/contrib/witness/internal/rest"
@@ -78,7 +79,7 @@ func findCredentialProcess(profile string) (string, error) {
 			path = filepath.Join(home, ".aws", file.name)
 		}
 		text, err := os.ReadFile(path)
-		if errors.Is(err, fs.ErrNotExist) {
+		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) { // a service's HOME may be /dev/null
 			continue
 		}
 		if err != nil {
