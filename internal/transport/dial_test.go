@@ -54,7 +54,7 @@ func (n fixedAddrNetwork) Dial(ctx context.Context, addr string) (net.Conn, erro
 	if err != nil {
 		return nil, err
 	}
-	return fixedAddrConn{conn, n.addr}, nil
+	return fixedAddrConn{Conn: conn, addr: n.addr}, nil
 }
 
 type fixedAddrListener struct {
@@ -67,12 +67,13 @@ func (l fixedAddrListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return fixedAddrConn{conn, l.addr}, nil
+	return fixedAddrConn{Conn: conn, addr: l.addr}, nil
 }
 
 type fixedAddrConn struct {
 	net.Conn
 	addr net.Addr
+	_    func() // Such a connection cannot be compared, or be the key of a map.
 }
 
 func (c fixedAddrConn) LocalAddr() net.Addr  { return c.addr }
