@@ -90,8 +90,9 @@ func (s scenario) name() string {
 // After any one fault, writes succeed again within a lease, no acknowledged write is lost, and holders
 // on healthy nodes keep their locks.
 //
-// A seed fixes the scenario, but not Raft's random timers, and rarely those split the votes several
-// times in a row. So a seed fails only if all its attempts are disturbed. A lost write fails at once.
+// The exception is split votes: on slow disks, a few of them in a row outlast a lease (disks.md). They
+// depend on Raft's random timers, which a seed does not fix. So a seed fails only if all its attempts
+// are disturbed. A lost write fails it at once.
 func TestOneFaultNeverStopsCell(t *testing.T) {
 	skipUnlessSlow(t)
 	for seed := *firstSeed; seed < *firstSeed+*seedCount; seed++ {
@@ -138,7 +139,7 @@ func (s scenario) play(t *testing.T) (harm []string) {
 	if !s.onLeader {
 		victim = follower
 	}
-	began := time.Now()
+	began, term := time.Now(), c.term(leader)
 	var injecting sync.WaitGroup
 	injecting.Go(func() { s.inject(c, witness, victim, follower) })
 	time.Sleep(s.lasts + 2*defaultLease) // The node's return and the end of its session can disturb too.
@@ -159,8 +160,9 @@ func (s scenario) play(t *testing.T) (harm []string) {
 	}
 	c.setFlushes(0)
 	injecting.Wait()
-	if len(harm) > 0 { // The cell may be down until the node returns.
-		c.Heal()
+	if len(harm) > 0 {
+		harm = append(harm, fmt.Sprint(c.term(healthy[0])-term, " terms began"))
+		c.Heal() // The cell may be down until the node returns.
 		c.Restart(victim)
 	}
 	writes.wantKept(c.testCell, healthy[0])
