@@ -42,6 +42,6 @@ func (p *proposer) startGap() {
 // must fit into one entry together. The caller holds p.mu.
 func (p *proposer) mayOverlap() bool {
 	o := &p.mu.overlap
-	return o.gap > 0 && p.mu.entriesPending < entriesInFlight && p.mu.preparing == nil &&
-		p.mu.bytes <= batchBytes && p.mu.commands <= batchCommands && !time.Now().Before(o.gapEnd)
+	return o.gap > 0 && p.mu.entriesPending < entriesInFlight && !time.Now().Before(o.gapEnd) &&
+		p.mu.bytes <= batchBytes && p.mu.commands <= batchCommands
 }

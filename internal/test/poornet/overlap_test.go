@@ -122,3 +122,29 @@ func TestDeposedLeaderCatchesUpAfterSteadyWrites(t *testing.T) {
 		})
 	}
 }
+
+// A configuration joins eight entries in flight without an election, and without a failed write.
+func TestMembersChangeAmongOverlappingEntries(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
+	synctest.Test(t, func(t *testing.T) {
+		cell := newDistantCell(t, regionRoundTrip)
+		leader := cell.Node(0)
+		for i := range 3 {
+			cell.SlowDisk(i, time.Millisecond) // The configuration then meets unsynced entries.
+		}
+		writeSteadily(t, cell, time.Second)
+		before := leader.Status()
+		removed := make(chan error, 1)
+		time.AfterFunc(500*time.Millisecond, func() { removed <- leader.RemoveMember(t.Context(), "n2") })
+		slowest := slices.Max(writeSteadily(t, cell, time.Second))
+		must(t, <-removed)
+		<-cell.Node(2).Done()
+		after := leader.Status()
+		if entries := after.CommitIndex - before.CommitIndex; entries < 100 {
+			t.Errorf("got %d entries in 25 round trips, want at least 100", entries)
+		}
+		if after.Term != before.Term || slowest > 3*regionRoundTrip {
+			t.Errorf("the term went from %d to %d, and the slowest write took %v", before.Term, after.Term, slowest)
+		}
+	})
+}
