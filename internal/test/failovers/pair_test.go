@@ -20,7 +20,7 @@ func newPair(t *testing.T, opts ...func(*chubby.Options)) (c *flushingCell, lead
 
 // A node that is being closed leaves the witness to its peer, however long that peer is silent.
 func TestClosingNodeNeverBeginsToRunAlone(t *testing.T) {
-	const silence = 3 * time.Second
+	const silence = 8 * time.Second // longer than Close waits
 	for _, closing := range []string{"leader", "follower"} {
 		for _, trouble := range []string{"pause", "slow disk", "pause without disks"} {
 			t.Run(closing+"/"+trouble, func(t *testing.T) {
@@ -56,15 +56,14 @@ func TestClosingNodeNeverBeginsToRunAlone(t *testing.T) {
 func TestSlowLeaderOfPairLeavesWitnessToPeer(t *testing.T) {
 	wantUsuallyAtMost(t, 6*time.Second, func(t *testing.T) time.Duration {
 		c, leader, follower := newPair(t)
-		c.setFlush(follower, 100*time.Millisecond)
-		c.setFlush(leader, 4*time.Second)
+		c.setFlush(follower, 150*time.Millisecond)
 		writes := startWriters(c.testCell)
-		defer writes.stop()
+		time.Sleep(time.Second)
 		began := time.Now()
-		for time.Since(began) < defaultLease && c.Node(follower).Status().LeaderID != fmt.Sprint("n", follower) {
-			time.Sleep(20 * time.Millisecond)
-		}
-		return time.Since(began)
+		c.SlowDisk(leader, 4*time.Second)
+		time.Sleep(defaultLease)
+		writes.stop()
+		return writes.longestPause(follower, began)
 	})
 }
 
