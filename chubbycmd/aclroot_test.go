@@ -40,7 +40,7 @@ func TestACLAdviceKeepsWritersOutOfLists(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			d := newCellWithApps(t)
-			want := "leave out /acl"
+			want := "only those outside /acl"
 			if advisesR {
 				want = "add -r, which also replaces stricter lists"
 			}
@@ -58,9 +58,11 @@ func TestRecursiveACLWarnsOfOpenLists(t *testing.T) {
 		"acl -r / --write apps",
 		"acl -r / --write apps --read apps",
 		"acl -r /acl --write apps",
+		"acl -r /acl --write apps --change apps",
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			d := newCellWithApps(t)
+			d.expect("acl /acl/apps --add client", exitDone) // The command must be able to undo its --change.
 			_, remedy, _ := strings.Cut(d.expect(line, exitDone, "can make itself an administrator"), "run: chubby ")
 			d.wantAppsMayWriteAdmins(true)
 			if out := d.expect(remedy, exitDone); out != "" {

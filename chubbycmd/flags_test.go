@@ -63,6 +63,7 @@ func TestMissingDoubleDashErrorSuggestsCorrectCommand(t *testing.T) {
 		"elect --value=v /a ls -l":            "chubby elect --value=v /a -- ls -l",
 		"lock -n /a --addrs 127.0.0.1:1":      "chubby lock -n /a --addrs 127.0.0.1:1 -- PROGRAM",
 		"lock -n /a --":                       "chubby lock -n /a -- PROGRAM",
+		"get --insecure-skip-tls-verify /a":   "there is no flag --insecure-skip-tls-verify",
 		"lock --nonsense /a true":             "there is no flag --nonsense",
 	} {
 		if code, _, errs := typed(t, "", strings.Fields(line)...); code == 0 || !strings.Contains(errs, want) {

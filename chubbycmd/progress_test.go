@@ -73,7 +73,7 @@ func TestTurnOnReportsFirstStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDistantCell(t, time.Millisecond, time.Second, func(o *chubby.Options) { o.Limits.Entries = 5 })
 		d.expect("set /a/b/c/d/e 1", exitDone)
-		d.expect("acl --turn-on", exitUncertain, "the lists of / are chosen, but access control is still off")
+		d.expect("acl --turn-on", exitUncertain, "which disk or limit is full", "the lists of / are chosen, but access control is still off")
 		d.expect("rm -r /a", exitDone)
 		d.expect("acl --turn-on", exitDone, "may change the lists admins client")
 	})
