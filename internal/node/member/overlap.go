@@ -39,9 +39,10 @@ func (p *proposer) startGap() {
 }
 
 // mayOverlap reports whether an entry may join those in flight. All commands that wait or are in flight
-// must fit into one entry together. The caller holds p.mu.
+// must fit into one entry together. The log must be synced, because the cost of a flush that has become
+// slow is known only when it ends. The caller holds p.mu.
 func (p *proposer) mayOverlap() bool {
 	o := &p.mu.overlap
 	return o.gap > 0 && p.mu.entriesPending < entriesInFlight && !time.Now().Before(o.gapEnd) &&
-		p.mu.bytes <= batchBytes && p.mu.commands <= batchCommands
+		p.mu.bytes <= batchBytes && p.mu.commands <= batchCommands && p.node.store.IsSynced()
 }

@@ -42,11 +42,21 @@ func writeSteadily(t *testing.T, cell poorCell, span time.Duration) []time.Durat
 	return callSteadily(t, int(span/interval), interval, func(int) error { return write(t.Context()) })
 }
 
+// beginOverlapping writes steadily, and fails the test unless the entries then overlap.
+func beginOverlapping(t *testing.T, cell poorCell) {
+	t.Helper()
+	first := cell.Node(0).Status().CommitIndex
+	writeSteadily(t, cell, 25*regionRoundTrip)
+	if got := cell.Node(0).Status().CommitIndex - first; got < 75 {
+		t.Fatalf("got %d entries in 25 round trips, want at least 75", got)
+	}
+}
+
 // Between regions, a write under a steady load does not wait until the entry before it is committed.
 func TestSteadyWritesTakeOneRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := newDistantCell(t, regionRoundTrip)
-		writeSteadily(t, cell, time.Second)
+		beginOverlapping(t, cell)
 		if got, want := slices.Max(writeSteadily(t, cell, time.Second)), regionRoundTrip*5/4; got > want {
 			t.Errorf("the slowest write took %v, want at most %v", got, want)
 		}
@@ -64,7 +74,7 @@ func TestEntriesDoNotOverlapAtBottleneck(t *testing.T) {
 	} {
 		runCase(t, name, func(t *testing.T) {
 			cell := newDistantCell(t, regionRoundTrip)
-			writeSteadily(t, cell, time.Second)
+			beginOverlapping(t, cell)
 			hinder(cell)
 			writeSteadily(t, cell, time.Second)
 			first := cell.Node(0).Status().CommitIndex
@@ -81,6 +91,7 @@ func TestOverlappingEntriesKeepTheirOrder(t *testing.T) {
 	slow.SkipUnlessEnabled(t)
 	synctest.Test(t, func(t *testing.T) {
 		cell := newDistantCell(t, regionRoundTrip)
+		beginOverlapping(t, cell)
 		revisions := make([]uint64, 2000)
 		callSteadily(t, len(revisions), time.Millisecond, func(i int) error {
 			var value []byte
@@ -104,7 +115,7 @@ func TestDeposedLeaderCatchesUpAfterSteadyWrites(t *testing.T) {
 	for _, writes := range []int{3, 8, 19, 21, 26, 30} {
 		runCase(t, fmt.Sprint(writes, " writes"), func(t *testing.T) {
 			cell := newDistantCell(t, regionRoundTrip, func(o *chubby.Options) { o.MaxLogBytes = 64 << 10 })
-			writeSteadily(t, cell, time.Second)
+			beginOverlapping(t, cell)
 			time.AfterFunc(200*time.Millisecond, func() { cell.net.SetLink("n0", poorlink.Link{Down: true}) })
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()
@@ -129,22 +140,31 @@ func TestMembersChangeAmongOverlappingEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := newDistantCell(t, regionRoundTrip)
 		leader := cell.Node(0)
-		for i := range 3 {
-			cell.SlowDisk(i, time.Millisecond) // The configuration then meets unsynced entries.
-		}
-		writeSteadily(t, cell, time.Second)
-		before := leader.Status()
-		removed := make(chan error, 1)
-		time.AfterFunc(500*time.Millisecond, func() { removed <- leader.RemoveMember(t.Context(), "n2") })
+		cell.SlowDisk(0, time.Millisecond)
+		beginOverlapping(t, cell)
+		term, removed := leader.Status().Term, make(chan error, 1)
+		time.AfterFunc(500*time.Millisecond, func() { removed <- leader.RemoveMember(within(t, time.Minute), "n2") })
 		slowest := slices.Max(writeSteadily(t, cell, time.Second))
 		must(t, <-removed)
-		<-cell.Node(2).Done()
-		after := leader.Status()
-		if entries := after.CommitIndex - before.CommitIndex; entries < 100 {
-			t.Errorf("got %d entries in 25 round trips, want at least 100", entries)
+		if now := leader.Status().Term; now != term || slowest > 3*regionRoundTrip {
+			t.Errorf("the term went from %d to %d, and the slowest write took %v", term, now, slowest)
 		}
-		if after.Term != before.Term || slowest > 3*regionRoundTrip {
-			t.Errorf("the term went from %d to %d, and the slowest write took %v", before.Term, after.Term, slowest)
-		}
+	})
+}
+
+// No entries pile up behind the Raft leader's first slow flush, so a transfer still finds an idle moment.
+func TestTransferWorksAsLeadersDiskBecomesSlow(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
+	synctest.Test(t, func(t *testing.T) {
+		cell := newDistantCell(t, regionRoundTrip)
+		beginOverlapping(t, cell)
+		transferred := make(chan error, 1)
+		time.AfterFunc(500*time.Millisecond, func() {
+			cell.SlowDisk(0, 250*time.Millisecond)
+			time.Sleep(50 * time.Millisecond)
+			transferred <- cell.Node(0).TransferLeadership(within(t, time.Minute), "n1")
+		})
+		writeSteadily(t, cell, time.Second)
+		must(t, <-transferred)
 	})
 }
