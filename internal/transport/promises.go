@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/chubbygo/chubby/internal/protocol/witness"
 )
 
 // Raft's election timer runs while the candidate and then each voter store a term and a vote, which is
@@ -16,7 +18,7 @@ import (
 //   - It also ends if the voter is much slower than the candidate was. The voter's disk may hang, and
 //     the candidate may have the only log that can win, so it must ask the others again.
 //
-// A cell with a witness does without this, because its next campaign can bypass a slow voter.
+// A cell in which a witness votes does without this, because its next campaign can bypass a slow voter.
 
 // campaign is one attempt of this node to become the Raft leader. The next attempt replaces it.
 type campaign struct {
@@ -89,10 +91,11 @@ func (t *Transport) watchPromise(id raft.ServerID, handover bool) (answered func
 
 // AwaitsVotes reports whether this node is a candidate that a quorum has promised to elect.
 func (t *Transport) AwaitsVotes() bool {
-	if r := t.raft(); r == nil || r.State() != raft.Candidate || t.cfg.Witness != nil {
+	if r := t.raft(); r == nil || r.State() != raft.Candidate {
 		return false
 	}
-	c, others, promised := t.campaign.Load(), t.otherVoters(), 0
+	witnessID, others := witness.In(raft.Configuration{Servers: t.latestServers()}, t.Server())
+	c, promised := t.campaign.Load(), 0
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, id := range others {
@@ -100,5 +103,5 @@ func (t *Transport) AwaitsVotes() bool {
 			promised++
 		}
 	}
-	return promised > 0 && 2*promised >= len(others)
+	return witnessID == "" && promised > 0 && 2*promised >= len(others)
 }

@@ -22,7 +22,10 @@ var (
 	allFlush  = flag.Duration("flush", 0, "if not 0, the flush time of all disks in TestOneFaultNeverStopsCell")
 )
 
-const defaultLease = 12 * time.Second
+const (
+	defaultLease = 12 * time.Second
+	outageMin    = 20 * time.Second // split votes do not explain a longer pause of the writes
+)
 
 // fault is what happens to one node.
 type fault string
@@ -92,7 +95,7 @@ func (s scenario) name() string {
 //
 // The exception is split votes: on slow disks, a few of them in a row outlast a lease (disks.md). They
 // depend on Raft's random timers, which a seed does not fix. So a seed fails only if all its attempts
-// are disturbed. A lost write fails it at once.
+// are disturbed. A lost write or an outage fails it at once.
 func TestOneFaultNeverStopsCell(t *testing.T) {
 	skipUnlessSlow(t)
 	for seed := *firstSeed; seed < *firstSeed+*seedCount; seed++ {
@@ -151,7 +154,11 @@ func (s scenario) play(t *testing.T) (harm []string) {
 			continue
 		}
 		healthy = append(healthy, i)
-		if pause := writes.longestPause(i, began); pause > defaultLease {
+		pause := writes.longestPause(i, began)
+		if pause > outageMin && *allFlush == 0 {
+			t.Errorf("the cell was down for %v: %+v", pause, s)
+		}
+		if pause > defaultLease {
 			harm = append(harm, fmt.Sprintf("no write on n%d succeeded for %v", i, pause.Round(time.Millisecond)))
 		}
 		if held[i].Err() != nil {
@@ -184,8 +191,11 @@ func (s scenario) inject(c *flushingCell, witness *store, victim, follower int) 
 		c.Crash(victim)
 	case faultClose:
 		c.Stop(victim)
-	case faultTransfer: // On slow disks the call may fail, which is harmless if the cell goes on.
-		_ = c.Node(victim).TransferLeadership(c.within(defaultLease), c.Node(follower).Status().ID)
+	case faultTransfer: // On slow disks the call may fail, whether or not an election follows.
+		term, ctx := c.term(victim), c.within(defaultLease)
+		for ; ctx.Err() == nil && c.term(victim) == term; time.Sleep(2 * time.Second) {
+			_ = c.Node(victim).TransferLeadership(ctx, c.Node(follower).Status().ID)
+		}
 	case faultPause:
 		cutFromStore(true)
 		c.Stall(victim)

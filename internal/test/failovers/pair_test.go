@@ -93,7 +93,11 @@ func TestLeaderOfPairNoticesDiskThatHangsBetweenEntries(t *testing.T) {
 		c.SlowDisk(follower, 100*time.Millisecond)
 		var writers sync.WaitGroup
 		defer writers.Wait()
-		writers.Go(func() { c.timeWrite(leader) })
+		writers.Go(func() {
+			if _, err := c.Node(leader).Set(c.within(time.Minute), "/b", nil); err != nil {
+				t.Error(err)
+			}
+		})
 		time.Sleep(50 * time.Millisecond)
 		c.SlowDisk(follower, 9*time.Second)
 		if took := c.timeWrite(leader); took > 3*time.Second {

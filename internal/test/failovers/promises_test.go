@@ -2,31 +2,32 @@ package failovers
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/chubbygo/chubby"
 )
 
 // One term is enough although each write takes 1.2 s. On a real disk, a vote takes two flushes of 0.6 s.
 func TestSlowDisksElectInOneTerm(t *testing.T) {
-	skipUnlessSlow(t)
-	for name, leave := range map[string]func(*testCell, int){"killed": (*testCell).Kill, "closed": (*testCell).Stop} {
+	formerPair := func(o *chubby.Options) { o.Witness = storeClient{store: new(store)} } // Beside three nodes, it has no vote.
+	for name, tc := range map[string]struct {
+		leave func(*testCell, int)
+		opts  []func(*chubby.Options)
+	}{
+		"killed":         {leave: (*testCell).Kill},
+		"closed":         {leave: (*testCell).Stop},
+		"unused witness": {leave: (*testCell).Kill, opts: []func(*chubby.Options){formerPair}},
+	} {
 		t.Run(name, func(t *testing.T) {
-			var longer []uint64
-			for range 20 {
-				synctest.Test(t, func(t *testing.T) {
-					c := newTestCell(t, 3)
-					leader, followers := c.roles()
-					term := c.term(leader)
-					c.slowDisks(1200 * time.Millisecond)
-					leave(c, leader)
-					if c.timeWrite(followers[0]); c.term(followers[0]) > term+1 {
-						longer = append(longer, c.term(followers[0])-term)
-					}
-				})
-			}
-			if len(longer) > 3 {
-				t.Errorf("%d of 20 elections took several terms: %v", len(longer), longer)
-			}
+			wantUsuallyAtMost(t, 1, func(t *testing.T) uint64 {
+				c := newTestCell(t, 3, tc.opts...)
+				leader, followers := c.roles()
+				term := c.term(leader)
+				c.slowDisks(1200 * time.Millisecond)
+				tc.leave(c, leader)
+				c.timeWrite(followers[0])
+				return c.term(followers[0]) - term
+			})
 		})
 	}
 }
