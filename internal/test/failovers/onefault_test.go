@@ -24,7 +24,7 @@ var (
 
 const (
 	defaultLease = 12 * time.Second
-	outageMin    = 20 * time.Second // split votes do not explain a longer pause of the writes
+	outageMin    = 20 * time.Second // a pair whose writes pause for longer waits for the node with the fault
 )
 
 // fault is what happens to one node.
@@ -90,12 +90,21 @@ func (s scenario) name() string {
 	return fmt.Sprintf("%d/%s/%s", s.voters, s.fault, place)
 }
 
+// pauseLimit returns how long writes may pause. That is a lease, except for a hanging Raft leader among
+// slow followers: they can need over 0.5 s for two entries, so the leader stays until it stops after 10 s.
+func (s scenario) pauseLimit() time.Duration {
+	if s.fault == faultHang && s.onLeader && slices.Max(s.flushes[1:]) > 200*time.Millisecond {
+		return 10*time.Second + defaultLease
+	}
+	return defaultLease
+}
+
 // After any one fault, writes succeed again within a lease, no acknowledged write is lost, and holders
 // on healthy nodes keep their locks.
 //
-// The exception is split votes: on slow disks, a few of them in a row outlast a lease (disks.md). They
-// depend on Raft's random timers, which a seed does not fix. So a seed fails only if all its attempts
-// are disturbed. A lost write or an outage fails it at once.
+// disks.md has the two exceptions. One is in pauseLimit. The other is split votes: on slow disks, a few
+// of them in a row outlast a lease. They depend on Raft's random timers, which a seed does not fix. So a
+// seed fails only if all its attempts are disturbed. A lost write, or a pair that is down, fails it at once.
 func TestOneFaultNeverStopsCell(t *testing.T) {
 	skipUnlessSlow(t)
 	for seed := *firstSeed; seed < *firstSeed+*seedCount; seed++ {
@@ -155,10 +164,10 @@ func (s scenario) play(t *testing.T) (harm []string) {
 		}
 		healthy = append(healthy, i)
 		pause := writes.longestPause(i, began)
-		if pause > outageMin && *allFlush == 0 {
-			t.Errorf("the cell was down for %v: %+v", pause, s)
+		if pause > outageMin && s.voters == 2 && *allFlush == 0 {
+			t.Errorf("the pair was down for %v: %+v", pause, s)
 		}
-		if pause > defaultLease {
+		if pause > s.pauseLimit() {
 			harm = append(harm, fmt.Sprintf("no write on n%d succeeded for %v", i, pause.Round(time.Millisecond)))
 		}
 		if held[i].Err() != nil {
