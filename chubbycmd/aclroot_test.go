@@ -73,6 +73,15 @@ func TestRecursiveACLWarnsOfOpenLists(t *testing.T) {
 	}
 }
 
+// "chubby acl -r /acl" also warns if it only lets others change the lists, because they can then write.
+func TestRecursiveACLWarnsOfNewChangers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newCellWithApps(t)
+		d.expect("acl /acl/apps --add client", exitDone)
+		d.expect("acl -r /acl --change apps", exitDone, "every name on apps can make itself an administrator", "--change admins")
+	})
+}
+
 // A script can move the administrators to a new list with "chubby acl -r /", and gets no warning.
 func TestRecursiveACLMovesAdministrators(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
