@@ -67,6 +67,20 @@ func TestSlowLeaderOfPairLeavesWitnessToPeer(t *testing.T) {
 	})
 }
 
+// A Raft leader that has handed over does not take the witness while its peer stores its vote, so the
+// pair survives the leader's death in that time.
+func TestPairSurvivesDeathOfLeaderAfterHandover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, leader, follower := newPair(t)
+		c.SlowDisk(follower, 400*time.Millisecond)
+		node := c.Node(leader)
+		go func() { _ = node.TransferLeadership(c.within(time.Second), fmt.Sprint("n", follower)) }() // It times out.
+		time.Sleep(300 * time.Millisecond)
+		c.Kill(leader)
+		c.timeWrite(follower)
+	})
+}
+
 // A holder with a short lease keeps its lock if the successor dies during a handover.
 func TestLeaderOfPairOutlivesItsSuccessor(t *testing.T) {
 	wantUsuallyAtMost(t, 0, func(t *testing.T) (stopped int) {
