@@ -174,10 +174,14 @@ func diskHistory(t *testing.T, dir string) (images map[string]diskImage, want ma
 			images[end], want[end] = takeImage(t, dir), maps.Clone(now)
 			continue
 		}
-		// Once a snapshot that was due is there, nothing moves the newest write out of the journal.
-		_ = quietImage(t, dir)
-		set("/last", 10)
-		images[end], want[end] = quietImage(t, dir), maps.Clone(now)
+		// A compaction that is still running can copy the newest write out of the journal, and damage to
+		// the journal then loses nothing. So repeat the write until only the journal has it.
+		for copied := true; copied; {
+			set("/last", 10)
+			images[end], want[end] = quietImage(t, dir), maps.Clone(now)
+			files, value := images[end].used, []byte(now["/last"])
+			copied = bytes.Contains(files["log.db"], value) || bytes.Contains(files["snap.db"], value)
+		}
 		if err := n.Close(); err != nil {
 			t.Fatal(err)
 		}
