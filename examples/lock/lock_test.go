@@ -19,8 +19,8 @@ storage: bob may write
 storage: ann may not write: stale sequencer: epoch #, generation # of /storage/writer; epoch #, generation # was seen
 cell: chubby: set /storage/log: stale sequencer
 two readers, one generation: true
-`
-	if got := regexp.MustCompile(`\d+`).ReplaceAllString(out.String(), "#"); got != want {
+storage: a reader may not write: `
+	if got := regexp.MustCompile(`\d+`).ReplaceAllString(out.String(), "#"); !strings.HasPrefix(got, want) {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }

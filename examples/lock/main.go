@@ -48,7 +48,7 @@ func run(ctx context.Context, out io.Writer) (err error) {
 		return err
 	}
 	// The storage stands for any resource that the lock protects. It asks nobody; it compares.
-	var storage fence.Guard
+	storage := fence.New(node.Cell(), path)
 	write := func(who string, s chubby.Sequencer) error {
 		err := storage.Check(s)
 		if err == nil {
@@ -117,5 +117,8 @@ func run(ctx context.Context, out io.Writer) (err error) {
 		return err
 	}
 	fmt.Fprintf(out, "two readers, one generation: %t\n", one.Sequencer() == two.Sequencer())
+	if err := write("a reader", one.Sequencer()); !errors.Is(err, fence.ErrWrongLock) {
+		return fmt.Errorf("a reader's write: %v, want %v", err, fence.ErrWrongLock)
+	}
 	return errors.Join(one.Unlock(ctx), two.Unlock(ctx))
 }
