@@ -17,10 +17,7 @@ func forSeveralKinds(most int, inject func(*simulation, draw)) func(*simulation,
 		d.turn *= rounds
 		for round := 0; round < rounds && !s.hasFailed(); round++ {
 			if round > 0 {
-				s.sleep(quietTime)
-				s.verify()
-				s.startLoad()
-				s.story.repeat()
+				s.checkBetweenRounds()
 			}
 			d.turn, d.election = d.turn+1, ""
 			if kinds := s.traffic.listKinds(lockHolder); len(kinds) > 0 { // elections that share a kind take turns too
@@ -31,6 +28,14 @@ func forSeveralKinds(most int, inject func(*simulation, draw)) func(*simulation,
 			inject(s, d)
 		}
 	}
+}
+
+// checkBetweenRounds checks the service before a fault strikes again.
+func (s *simulation) checkBetweenRounds() {
+	s.sleep(quietTime)
+	s.verify()
+	s.startLoad()
+	s.story.repeat()
 }
 
 // outdateRead lets a dead holder's call arrive just before the next holder's first call of the same kind.

@@ -32,11 +32,13 @@ func (s *simulation) attachProcess(o *chubby.Options) {
 func (s *simulation) start(p *Process) {
 	ctx, sigterm := context.WithCancel(p.life)
 	p.Node, p.sigterm = s.cell.Node(p.index), sigterm
+	s.mains.Add(1)
 	go s.runMain(ctx, p)
 }
 
 func (s *simulation) runMain(ctx context.Context, p *Process) {
 	p.label.Apply()
+	defer s.mains.Add(-1)
 	defer p.die()
 	defer func() {
 		if v := recover(); v != nil && !p.isDead() { // a dead process could not have got so far
