@@ -165,7 +165,7 @@ func (t *roundSummary) tooFewReportsError() error {
 	}
 	for _, c := range t.cells {
 		return fmt.Errorf("%w: only %s of %d addresses is in a cell, %s, "+
-			"and the other nodes may belong to a different one; start those nodes, "+
+			"and the other nodes may belong to a different one; start those that are still members, "+
 			"or remove obsolete addresses from Peers and Join",
 			fault.ErrNoQuorum, strings.Join(c.addrs, ", "), t.askedCount, c.id)
 	}
