@@ -3,6 +3,8 @@ package transport
 import (
 	"slices"
 	"time"
+
+	"github.com/hashicorp/raft"
 )
 
 // A heartbeat is short, and its response needs no disk. So the fastest recent heartbeat shows how far
@@ -18,6 +20,11 @@ func (p *peer) recordHeartbeatTrip(took time.Duration) {
 	trips := &p.mu.heartbeatTrips
 	copy(trips[1:], trips[:])
 	trips[0] = took
+}
+
+// AppendTime returns how long a server took to respond to its last entries.
+func (t *Transport) AppendTime(id raft.ServerID) time.Duration {
+	return time.Duration(t.peer(id, "").appendTime.Load())
 }
 
 // EntryCost returns the most that a member took for its last entries, or is taking now, beyond its

@@ -49,6 +49,5 @@ func (t *Transport) hasKeptUp(id raft.ServerID) bool {
 		return v == nil || !v.Alone(id, t.ledTerm.Load()) && !v.View().Down()
 	}
 	match, _, ok := t.Matched(id) // ok is false for this node
-	return ok && match >= t.raft().LastIndex() &&
-		time.Duration(t.peer(id, "").appendTime.Load()) <= StallTime(t.cfg.Heartbeat)
+	return ok && match >= t.raft().LastIndex() && t.AppendTime(id) <= StallTime(t.cfg.Heartbeat)
 }

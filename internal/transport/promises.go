@@ -1,11 +1,13 @@
 package transport
 
 import (
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/protocol/witness"
 )
 
@@ -85,6 +87,32 @@ func (t *Transport) watchPromise(id raft.ServerID, handover bool) (answered func
 	return func(granted bool) {
 		if expiry.Stop() {
 			t.recordPromise(c, id, granted)
+		}
+	}
+}
+
+// askLaterVoters is called with each of raft's requests for a vote. With the first one, it also asks the
+// voters that follow this node in the configuration, which raft asks only after it has stored its own vote.
+// A rival could reach those voters during that write, and split the votes. The responses are dropped,
+// because raft's own requests get the same ones, so no vote counts before this node's vote is stored.
+//
+// It does nothing in two cases, in which a candidate whose disk alone is slow would do harm:
+//
+//   - The campaign is so young that a rival with a fast disk may not have had its turn. This node would win.
+//   - There are fewer than five voters. They would give this node up during its write, but need its vote.
+func (t *Transport) askLaterVoters(asked raft.ServerID, encode func([]byte) []byte) {
+	if time.Since(t.campaign.Load().began) <= t.controlTimeout*5/4 || len(t.otherVoters()) < 4 {
+		return
+	}
+	servers := t.latestServers()
+	isVoter := func(s raft.Server) bool { return s.Suffrage == raft.Voter && !witness.Is(s.ID) }
+	if first := slices.IndexFunc(servers, isVoter); first < 0 || servers[first].ID != asked {
+		return
+	}
+	self := slices.IndexFunc(servers, func(s raft.Server) bool { return s.ID == t.Server() })
+	for _, s := range servers[self+1:] {
+		if isVoter(s) {
+			t.TryGo(func() { _, _ = t.askForVote(t.peer(s.ID, s.Address), wire.TypeVote, encode) })
 		}
 	}
 }
