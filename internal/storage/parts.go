@@ -10,9 +10,9 @@ type Life interface {
 
 // Member runs raft on a store. *member.Node implements it.
 type Member interface {
-	// Leads reports whether this node is the Raft leader, whose entries may be synced after
+	// MaySyncLater reports whether this node is a Raft leader whose entries may be synced after
 	// StoreLogs returns.
-	Leads() bool
+	MaySyncLater() bool
 }
 
 // noNode is the Life and Member of a store that no node runs on, as during a recovery.
@@ -20,4 +20,4 @@ type noNode struct{}
 
 func (noNode) Fail(error)              {}
 func (noNode) Halted() <-chan struct{} { return nil }
-func (noNode) Leads() bool             { return false }
+func (noNode) MaySyncLater() bool      { return false }

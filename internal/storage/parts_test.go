@@ -12,4 +12,4 @@ func (l testLife) Halted() <-chan struct{} { return l.halted }
 // raftLeader is a Member that always leads.
 type raftLeader struct{}
 
-func (raftLeader) Leads() bool { return true }
+func (raftLeader) MaySyncLater() bool { return true }
