@@ -25,10 +25,6 @@ const discoverEveryFailures = 64
 // discoverPause is the least time between two requests for the list of members.
 const discoverPause = time.Second
 
-// memberListTimeout is below wire.CallTime, after which a call closes its stream. A member without a
-// Raft leader takes longer than that to say that it has no list.
-const memberListTimeout = wire.CallTime - time.Millisecond
-
 // shouldDiscover reports whether the latest failed dial should cause a request for the list of
 // members. The first requests come sooner than the later ones. The caller holds Backend.mu.
 func (l *memberLink) shouldDiscover() bool {
@@ -66,7 +62,7 @@ func (r *Backend) startDiscovery(c *memberConn) bool {
 // to, and drops discovered addresses that are no longer listed.
 func (r *Backend) discoverMembers(c *memberConn) {
 	list := wire.KindManage.AppendMemberCall(nil, &wire.MemberCall{Op: wire.MemberList})
-	a, err := callAndDecode(r.ctx, c, wire.KindManage, list, memberListTimeout, wire.KindManage.ParseMemberAnswer)
+	a, err := callAndDecode(r.ctx, c, wire.KindManage, list, wire.CallTime, wire.KindManage.ParseMemberAnswer)
 	if err != nil || len(a.Servers) == 0 {
 		return
 	}
