@@ -20,7 +20,7 @@ import (
 // newDistantCell returns a settled cell of three with the timeout for several regions, and flushes of 1 ms.
 func newDistantCell(t *testing.T, roundTrip time.Duration, options ...func(*chubby.Options)) poorCell {
 	t.Helper()
-	cell := newCell(t, 3, append(options, withHeartbeat(time.Second))...)
+	cell := newCell(t, 3, slices.Insert(options, 0, withHeartbeat(time.Second))...)
 	for i := range 3 {
 		cell.SlowDisk(i, time.Millisecond)
 	}
@@ -107,6 +107,54 @@ func TestUnlockIsQuickOnSaturatedLink(t *testing.T) {
 		t.Log("the median Unlock took", median)
 		if median > 5*roundTrip {
 			t.Errorf("want at most %v", 5*roundTrip)
+		}
+	})
+}
+
+// When the Raft leader's link collapses during an import, an Unlock waits for only a few values, and
+// there is no election.
+func TestUnlockIsQuickWhenLinkCollapses(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
+	for _, c := range []struct {
+		name                    string
+		heartbeat, lease, limit time.Duration
+		rate                    poorlink.Rate
+	}{
+		{"default timeouts", 200 * time.Millisecond, 12 * time.Second, 600 * time.Millisecond, 10 * poorlink.Mbit},
+		{"timeouts for several regions", time.Second, 25 * time.Second, 4 * time.Second, 3 * poorlink.Mbit},
+	} {
+		runCase(t, c.name, func(t *testing.T) {
+			cell := newDistantCell(t, 40*time.Millisecond, func(o *chubby.Options) {
+				o.HeartbeatTimeout, o.SessionLease = c.heartbeat, c.lease
+			})
+			lock, err := cell.Node(1).Lock(t.Context(), "/job")
+			must(t, err)
+			term := cell.Node(1).Status().Term
+			startLoad(t, 64, newWrite(cell.Node(0).Client, 64<<10))
+			time.Sleep(500 * time.Millisecond)
+			cell.net.SetLink("n0", poorlink.Link{Rate: c.rate, Queue: 400 * time.Millisecond})
+			time.Sleep(50 * time.Millisecond)
+			began := time.Now()
+			must(t, lock.Unlock(t.Context()))
+			t.Log("Unlock took", time.Since(began))
+			wantAtMost(t, "Unlock", time.Since(began), c.limit)
+			if got := cell.Node(1).Status().Term; got != term {
+				t.Errorf("got the term %d, want still %d", got, term)
+			}
+		})
+	}
+}
+
+// The entries that a dead member never acknowledges do not slow an import.
+func TestDeadMemberDoesNotSlowImport(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
+	synctest.Test(t, func(t *testing.T) {
+		cell := newDistantCell(t, 40*time.Millisecond)
+		cell.net.SetLink("n2", poorlink.Link{Down: true})
+		written := startLoad(t, 64, newWrite(cell.Node(0).Client, 64<<10)).wait(2 * time.Second)
+		t.Log("values written in 2 s:", written)
+		if written < 220 {
+			t.Error("want at least 220")
 		}
 	})
 }
