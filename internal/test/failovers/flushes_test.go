@@ -12,12 +12,12 @@ import (
 // flushingCell is a testCell whose disks flush as often as real ones.
 type flushingCell struct {
 	*testCell
-	flushes []atomic.Int64 // for each node, the time.Duration of a flush
+	flushes [7]atomic.Int64 // for each node, the time.Duration of a flush
 }
 
 // newFlushingCell returns a cell whose disks are instant at first.
 func newFlushingCell(t *testing.T, voters int, opts ...func(*chubby.Options)) *flushingCell {
-	c := &flushingCell{flushes: make([]atomic.Int64, voters)}
+	c := new(flushingCell)
 	c.testCell = newTestCell(t, voters, append(opts, func(o *chubby.Options) {
 		i, next := nodeNumber(o.ID), o.Hooks.Storage
 		o.Hooks.Storage = func(op string) error {

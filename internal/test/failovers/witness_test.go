@@ -14,7 +14,7 @@ import (
 
 // store holds the register of a pair's witness in memory. A request takes 10 ms.
 type store struct {
-	cut [2]atomic.Bool // for each node, whether its requests are held back
+	cut [3]atomic.Bool // for each node, whether its requests are held back
 
 	mu      sync.Mutex
 	value   []byte
