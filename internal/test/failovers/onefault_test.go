@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,7 +18,7 @@ import (
 
 var (
 	firstSeed = flag.Int("seed", 0, "the first seed of TestOneFaultNeverStopsCell")
-	seedCount = flag.Int("seeds", 48, "how many seeds TestOneFaultNeverStopsCell plays; 48 have each fault once in each place")
+	seedCount = flag.Int("seeds", 80, "how many seeds TestOneFaultNeverStopsCell plays; 80 have each fault once in each place")
 	attempts  = flag.Int("attempts", 4, "how many plays of a seed must disturb the cell before the seed fails")
 	allFlush  = flag.Duration("flush", 0, "if not 0, the flush time of all disks in TestOneFaultNeverStopsCell")
 )
@@ -25,6 +26,7 @@ var (
 const (
 	defaultLease = 12 * time.Second
 	outageMin    = 20 * time.Second // a pair whose writes pause for longer waits for the node with the fault
+	longRunSeeds = 800              // with fewer seeds, bad luck could disturb 1% of the first attempts
 )
 
 // fault is what happens to one node.
@@ -60,7 +62,9 @@ func newScenario(seed int) scenario {
 	between := func(least, most time.Duration) time.Duration {
 		return (least + time.Duration(r.Int64N(int64(most-least)))).Round(time.Millisecond)
 	}
-	s := scenario{voters: []int{3, 5, 2}[seed%3], fault: faults[seed/3%len(faults)], onLeader: seed/3/len(faults)%2 == 0}
+	voters := []int{3, 5, 2, 4, 7}
+	turn := seed / len(voters)
+	s := scenario{voters: voters[seed%len(voters)], fault: faults[turn%len(faults)], onLeader: turn/len(faults)%2 == 0}
 	s.follower, s.after = r.IntN(s.voters-1), between(time.Second, 5*time.Second)
 	switch {
 	case s.fault == faultSlowDisk:
@@ -105,17 +109,29 @@ func (s scenario) pauseLimit() time.Duration {
 // disks.md has the two exceptions. One is in pauseLimit. The other is split votes: on slow disks, a few
 // of them in a row outlast a lease. They depend on Raft's random timers, which a seed does not fix. So a
 // seed fails only if all its attempts are disturbed. A lost write, or a pair that is down, fails it at once.
+// The further attempts would hide frequent split votes, so a long run also limits the disturbed first attempts.
 func TestOneFaultNeverStopsCell(t *testing.T) {
 	skipUnlessSlow(t)
+	var played, disturbed atomic.Int64
+	t.Cleanup(func() {
+		fmt.Printf("%d of %d first attempts were disturbed\n", disturbed.Load(), played.Load())
+		if played.Load() >= longRunSeeds && disturbed.Load()*100 > played.Load() {
+			t.Error("more than 1% of the first attempts were disturbed")
+		}
+	})
 	for seed := *firstSeed; seed < *firstSeed+*seedCount; seed++ {
 		s := newScenario(seed)
 		t.Run(fmt.Sprint(s.name(), "/", seed), func(t *testing.T) {
 			t.Parallel()
-			for range *attempts {
+			played.Add(1)
+			for attempt := range *attempts {
 				var harm []string
 				synctest.Test(t, func(t *testing.T) { harm = s.play(t) })
 				if len(harm) == 0 {
 					return
+				}
+				if attempt == 0 {
+					disturbed.Add(1)
 				}
 				t.Log(strings.Join(harm, ", and "))
 			}
