@@ -2,13 +2,23 @@ module github.com/chubbygo/chubby/internal/test/databases
 
 go 1.26.0
 
-replace github.com/chubbygo/chubby => ../../..
+replace (
+	github.com/chubbygo/chubby => ../../..
+	github.com/chubbygo/chubby/contrib/gorm => ../../../contrib/gorm
+	github.com/chubbygo/chubby/contrib/pgx => ../../../contrib/pgx
+)
 
 require (
-	github.com/chubbygo/chubby v0.0.0-00010101000000-000000000000
+	github.com/chubbygo/chubby v0.0.0-20270103172153-e25af47b3900
+	github.com/chubbygo/chubby/contrib/gorm v0.0.0-00010101000000-000000000000
+	github.com/chubbygo/chubby/contrib/pgx v0.0.0-00010101000000-000000000000
 	github.com/go-sql-driver/mysql v1.11.0
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/lib/pq v1.12.3
+	gorm.io/driver/mysql v1.5.7
+	gorm.io/driver/postgres v1.6.3
+	gorm.io/gorm v1.31.2
+	gorm.io/plugin/dbresolver v1.6.2
 	modernc.org/sqlite v1.64.0
 )
 
@@ -19,6 +29,8 @@ require (
 	github.com/jackc/pgpassfile v1.0.0 // indirect
 	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
 	github.com/jackc/puddle/v2 v2.2.3 // indirect
+	github.com/jinzhu/inflection v1.0.0 // indirect
+	github.com/jinzhu/now v1.1.5 // indirect
 	github.com/mattn/go-isatty v0.0.24 // indirect
 	github.com/ncruces/go-strftime v1.1.0 // indirect
 	github.com/remyoudompheng/bigfft v0.0.0-20230129092748-24d4a6f8daec // indirect

@@ -22,7 +22,13 @@ import (
 	"github.com/chubbygo/chubby/fence"
 )
 
-var long = flag.Bool("long", false, "run the scenarios, which need PostgreSQL and MariaDB")
+var long = flag.Bool("long", false, "run the tests that need PostgreSQL, PgBouncer and MariaDB")
+
+func needServers(t *testing.T) {
+	if !*long {
+		t.Skip("needs -long")
+	}
+}
 
 // scenarios has the promises of Guard.Do. If two of them conflict, the earlier group wins.
 var scenarios = []struct {
@@ -62,9 +68,7 @@ var scenarios = []struct {
 
 // Guard.Do keeps its promises in each real database.
 func TestDoKeepsPromisesInRealDatabases(t *testing.T) {
-	if !*long {
-		t.Skip("needs -long")
-	}
+	needServers(t)
 	for _, kind := range servers {
 		t.Run(kind.name, func(t *testing.T) {
 			t.Parallel()

@@ -4,6 +4,7 @@ package databases
 
 import (
 	"database/sql"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -30,9 +31,12 @@ const (
 // The path is a flag, because MariaDB installs a program of the same name.
 var mysqld = flag.String("mysqld", "", "the `path` of MySQL's server; without it, MySQL is skipped")
 
+var postgresDir = flag.String("postgres", "", "the `directory` of PostgreSQL's programs, if not Debian's or in PATH")
+
 // server is a running database server, or a directory for SQLite's files.
 type server struct {
 	driver, dir string
+	poolerDir   string  // has the socket of PgBouncer, if that runs
 	admin       *sql.DB // nil for SQLite
 	databases   atomic.Int64
 	// source returns the data source name for a database whose socket or file is in dir.
@@ -51,7 +55,7 @@ var servers = []struct {
 	name  string
 	start func(testing.TB) *server
 }{
-	{"postgres-pgx", func(t testing.TB) *server { return startPostgres(t, "pgx") }},
+	{"postgres-pgx", startPostgresForPgx},
 	{"postgres-pq", func(t testing.TB) *server { return startPostgres(t, "postgres") }},
 	{"mariadb", startMariaDB},
 	{"mysql", startMySQL},
@@ -64,19 +68,46 @@ func startPostgres(t testing.TB, driver string) *server {
 		return fmt.Sprintf("host=%s port=5432 sslmode=disable user=postgres dbname=%s lock_timeout=%d",
 			dir, database, limits.lock.Milliseconds())
 	}}
-	if out, err := s.command(t, "initdb", "-D", "data", "-U", "postgres", "-A", "trust", "--no-sync", "--no-locale").CombinedOutput(); err != nil {
+	if out, err := s.command(t, filepath.Join(*postgresDir, "initdb"),
+		"-D", "data", "-U", "postgres", "-A", "trust", "--no-sync", "--no-locale").CombinedOutput(); err != nil {
 		t.Fatalf("initdb: %v\n%s", err, out)
 	}
 	// The standby does not exist, so a scenario that turns synchronous_commit on waits for it.
-	s.run(t, s.command(t, "postgres", "-D", "data", "-k", s.dir, "-p", "5432", "-h", "", "-F", "-N", "200",
+	s.run(t, s.command(t, filepath.Join(*postgresDir, "postgres"), "-D", "data", "-k", s.dir, "-p", "5432", "-h", "", "-F", "-N", "300",
 		"--synchronous_standby_names=standby", "--synchronous_commit=local"), syscall.SIGQUIT, "postgres")
+	// The roles differ in their rights to evict app.
+	execAll(t, s.admin, `CREATE USER app; CREATE USER other; CREATE ROLE team ROLE app;
+		CREATE USER signaler IN ROLE pg_signal_backend; CREATE USER reader IN ROLE pg_read_all_stats;
+		CREATE USER admin IN ROLE signaler, reader`)
+	return s
+}
+
+func startPostgresForPgx(t testing.TB) *server { return startPostgres(t, "pgx") }
+
+// startPgBouncer starts PostgreSQL with a pooler in transaction mode.
+func startPgBouncer(t testing.TB) *server {
+	s := startPostgresForPgx(t)
+	s.poolerDir = makeDir(t)
+	pooler := &server{driver: s.driver, dir: s.poolerDir, source: s.source}
+	must(t, os.WriteFile(filepath.Join(pooler.dir, "ini"), fmt.Appendf(nil, `[databases]
+* = host=%s port=5432 user=app
+[pgbouncer]
+unix_socket_dir = %s
+listen_port = 5432
+auth_type = any
+pool_mode = transaction
+default_pool_size = 150
+max_client_conn = 500
+ignore_startup_parameters = lock_timeout, extra_float_digits
+`, s.dir, pooler.dir), 0o644))
+	pooler.run(t, pooler.command(t, "pgbouncer", "ini"), syscall.SIGKILL, "postgres")
 	return s
 }
 
 func startMariaDB(t testing.TB) *server {
 	s := prepareMySQLDriver(t, "idle_transaction_timeout")
 	// Without accounts, the server starts in an empty directory. Only its owner can reach the socket.
-	s.run(t, s.command(t, "mariadbd", "--no-defaults", "--skip-grant-tables", "--skip-networking", "--connect-timeout=60",
+	s.run(t, s.command(t, "mariadbd", "--no-defaults", "--skip-grant-tables", "--skip-networking", "--connect-timeout=60", "--max-connections=300",
 		"--innodb-flush-log-at-trx-commit=0", "--datadir="+s.dir, "--socket="+filepath.Join(s.dir, socketName)), syscall.SIGKILL, "")
 	return s
 }
@@ -138,7 +169,7 @@ func (s *server) command(t testing.TB, program string, args ...string) *exec.Cmd
 			return cmd
 		}
 	}
-	t.Fatalf("%s is missing: install postgresql and mariadb-server-core", program)
+	t.Fatalf("%s is missing: install postgresql, pgbouncer and mariadb-server-core", program)
 	return nil
 }
 
@@ -172,6 +203,21 @@ func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+func wantErr(t testing.TB, err, want error) {
+	t.Helper()
+	if !errors.Is(err, want) {
+		t.Fatalf("got %v, want %v", err, want)
+	}
+}
+
+func execAll(t testing.TB, db *sql.DB, statements ...string) {
+	t.Helper()
+	for _, statement := range statements {
+		_, err := db.Exec(statement)
+		must(t, err)
 	}
 }
 
