@@ -2,8 +2,11 @@ package recipes_test
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
+	"runtime/pprof"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -12,12 +15,14 @@ import (
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/fence"
+	"github.com/chubbygo/chubby/fence/sqlfence"
+	"github.com/chubbygo/chubby/internal/base/life"
 	"github.com/chubbygo/chubby/recipes"
 )
 
 // The tests in this file check what the manual's recipes do to the resource that they protect.
 
-// A tenant's write is cancelled by an outage, or times out. It cannot overwrite the next write.
+// A tenant's write that has timed out, or that an outage has cancelled, cannot overwrite the next write.
 func TestTenantsRecipeFencesFailedWrite(t *testing.T) {
 	for _, outage := range []bool{true, false} {
 		inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
@@ -48,9 +53,7 @@ func TestTenantsRecipeFencesFailedWrite(t *testing.T) {
 			defer keepRunning(t, func(ctx context.Context) error { return tenants(ctx, node, "db7", serve) })()
 			late := <-delayed
 			if outage {
-				cell.Partition([]int{0}, []int{1})
-				time.Sleep(20 * time.Second) // longer than the lease, but the session resumes
-				cell.Heal()
+				outlastLease(cell)
 			}
 			time.Sleep(20 * time.Second)
 			if err := storage.Write(late, []byte("late")); string(storage.data) != "next" {
@@ -60,24 +63,44 @@ func TestTenantsRecipeFencesFailedWrite(t *testing.T) {
 	}
 }
 
-// If one of five processes is stopped during its work, no process reports that all have finished.
+// If one of five processes fails or is stopped, no process reports success, and the next round works.
 func TestBarrierRecipeReportsUnfinishedWork(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
-		node, ctx, ended := cell.Leader(), within(t, time.Minute), make(chan error, 4)
-		for range 4 {
-			go func() { ended <- startTogether(ctx, node, doNothing) }()
-		}
-		program, terminate := context.WithCancel(ctx)
-		defer terminate()
-		err := startTogether(program, node, func(context.Context) error {
+		node, ctx, failure := cell.Leader(), within(t, time.Minute), errors.New("the work has failed")
+		for _, round := range []struct {
+			name                     string
+			stopped                  bool
+			result, want, wantOthers error
+		}{
+			{"failed", false, failure, failure, recipes.ErrBroken},
+			{"stopped", true, nil, context.Canceled, recipes.ErrBroken}, // many functions return nil when cancelled
+			{"finished", false, nil, nil, nil},
+		} {
+			var finished atomic.Bool
+			var others sync.WaitGroup
+			for range 4 {
+				others.Go(func() {
+					if err := startTogether(ctx, node, doNothing); !errors.Is(err, round.wantOthers) {
+						t.Errorf("%s: another process got %v, want %v", round.name, err, round.wantOthers)
+					} else if err == nil && !finished.Load() {
+						t.Errorf("%s: another process has returned during the work", round.name)
+					}
+				})
+			}
+			program, terminate := context.WithCancel(ctx)
+			err := startTogether(program, node, func(context.Context) error {
+				time.Sleep(time.Second)
+				if round.stopped {
+					terminate()
+				}
+				finished.Store(round.want == nil)
+				return round.result
+			})
 			terminate()
-			return nil // as many functions do when they are cancelled
-		})
-		if !errors.Is(err, context.Canceled) {
-			t.Errorf("the stopped process got %v", err)
-		}
-		for range 4 {
-			wantErr(t, <-ended, recipes.ErrBroken)
+			if !errors.Is(err, round.want) {
+				t.Errorf("%s: the process got %v, want %v", round.name, err, round.want)
+			}
+			others.Wait()
 		}
 	})
 }
@@ -122,4 +145,164 @@ func TestTransferRecipeLocksBothAccounts(t *testing.T) {
 		}
 		all.Wait()
 	})
+}
+
+// An instance that freezes during its migration cannot replace a newer schema version with its own.
+func TestMigrateRecipeKeepsNewerVersion(t *testing.T) {
+	// The cell refuses the write, because its session has expired. Either IfHolds or the lock's context
+	// keeps the write from succeeding in the next session, so this test fails only without both.
+	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
+		node, ctx := cell.Leader(), within(t, 5*time.Minute)
+		frozen, _ := others(cell.Index(node))
+		late := migrate(ctx, cell.Node(frozen), 1, func(context.Context) error {
+			cell.Pause(frozen) // its clock stops too, so its context stays live
+			defer cell.Resume(frozen)
+			return migrate(ctx, node, 2, doNothing)
+		})
+		time.Sleep(5 * time.Second) // a write that has failed can still arrive
+		if schema, err := node.Get(ctx, "/schema"); string(schema.Data) != "2" || late == nil {
+			t.Errorf("the version is %q (%v), want 2; the frozen instance got %v", schema.Data, err, late)
+		}
+	})
+}
+
+// A payment is not repeated, even after it has failed, and its key lasts for the promised 30 days.
+func TestOnceRecipeRemembersPaymentFor30Days(t *testing.T) {
+	node, ctx, payments := openCell(t), within(t, time.Minute), 0
+	for range 2 {
+		_ = once(ctx, node, "4711", func(context.Context) error {
+			payments++
+			return errors.New("no response")
+		})
+	}
+	stat, err := node.Stat(ctx, "/payments/4711")
+	must(t, err)
+	if payments != 1 || stat.TTL != 30*24*time.Hour { // a month of heartbeats is too slow even in virtual time
+		t.Errorf("got %d payments and a TTL of %v, want 1 and 30 days", payments, stat.TTL)
+	}
+}
+
+// replaceLeader ends the leadership old, and returns the next one.
+func replaceLeader(t *testing.T, node *chubby.Node, old *chubby.Leadership) *chubby.Leadership {
+	t.Helper()
+	must(t, old.Resign(t.Context()))
+	next, err := node.Campaign(t.Context(), old.Sequencer().Path, nil)
+	must(t, err)
+	return next
+}
+
+// Neither a failed upload nor that of a former leader changes the report that readers get.
+func TestPublishRecipeKeepsCurrentReport(t *testing.T) {
+	node, ctx := openCell(t), within(t, time.Minute)
+	bucket := make(map[string]string) // as in S3, the last upload wins
+	upload := func(l *chubby.Leadership, report string, result error, want string) {
+		t.Helper()
+		err := publish(ctx, node, l, func(_ context.Context, key string) error {
+			bucket[key] = report
+			return result
+		})
+		if (err == nil) != (report == want) {
+			t.Errorf("publishing %q returned %v", report, err)
+		}
+		current, err := node.Get(ctx, "/reports/current")
+		must(t, err)
+		if got := bucket[string(current.Data)]; got != want {
+			t.Errorf("after the upload of %q, readers get %q, want %q", report, got, want)
+		}
+	}
+	old, err := node.Campaign(ctx, "/poller", nil)
+	must(t, err)
+	upload(old, "first", nil, "first")
+	upload(old, "second", nil, "second")
+	upload(old, "failed", errors.New("no response"), "second")
+	next := replaceLeader(t, node, old)
+	upload(old, "late", nil, "second")
+	upload(next, "next", nil, "next")
+	upload(old, "later", nil, "next")
+}
+
+// Each charge is part of its fenced transaction, and a former leader's charge never reaches the account.
+func TestChargeRecipeWritesOnlyInFencedTransaction(t *testing.T) {
+	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
+		node, ctx, book := cell.Leader(), within(t, time.Minute), new(ledger)
+		db := sql.OpenDB(book)
+		defer db.Close()
+		db.SetMaxOpenConns(1) // so a statement outside the fenced transaction fails
+		guard := sqlfence.New(node.Cell(), "/poller")
+		old, err := node.Campaign(ctx, "/poller", nil)
+		must(t, err)
+		must(t, charge(ctx, db, guard, old))
+		must(t, charge(ctx, db, guard, old))
+		must(t, charge(ctx, db, sqlfence.New(node.Cell(), "/poller"), replaceLeader(t, node, old)))
+		err = charge(ctx, db, guard, old)
+		if want := strings.Repeat("fence, charge, commit", 3); book.done != want || !errors.Is(err, fence.ErrStale) {
+			t.Errorf("the database did %q, want %q; the former leader got %v", book.done, want, err)
+		}
+	})
+}
+
+func pollerToken(generation uint64) fence.Sequencer {
+	return fence.Sequencer{Cell: "orders", Epoch: 1, Path: "/poller", Mode: fence.Exclusive, Generation: generation}
+}
+
+// A server that calls guarded executes only the requests of the newest exclusive holder of its lock.
+func TestGuardedRecipeAdmitsOnlyNewestHolder(t *testing.T) {
+	guard, reader, stranger := fence.New("orders", "/poller"), pollerToken(9), pollerToken(9)
+	reader.Mode, stranger.Path = fence.Shared, "/other"
+	var executed []string
+	for _, request := range []struct{ name, header string }{
+		{"old", pollerToken(7).String()},
+		{"next", pollerToken(8).String()},
+		{"late", pollerToken(7).String()},
+		{"reader", reader.String()},
+		{"stranger", stranger.String()},
+		{"anonymous", ""},
+		{"next again", pollerToken(8).String()},
+	} {
+		if guarded(guard, request.header) == nil {
+			executed = append(executed, request.name)
+		}
+	}
+	if got, want := strings.Join(executed, ", "), "old, next, next again"; got != want {
+		t.Errorf("the server has executed %q, want %q", got, want)
+	}
+}
+
+// An old holder's write that waits for the mutex of Storage cannot land after a newer write.
+func TestStorageRecipeChecksAndWritesInOneStep(t *testing.T) {
+	storage := &Storage{guard: fence.New("orders", "/poller")}
+	must(t, storage.Write(pollerToken(7), []byte("old")))
+
+	storage.mu.Lock() // the test plays the next holder's Write, step by step
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		_ = storage.Write(pollerToken(7), []byte("late"))
+	}()
+	for !isWriteWaitingForMutex() {
+		if life.IsClosed(done) {
+			t.Fatalf("%q was stored in the middle of another write", storage.data)
+		}
+	}
+	must(t, storage.guard.Check(pollerToken(8)))
+	storage.data = []byte("next")
+	storage.mu.Unlock()
+
+	<-done
+	if string(storage.data) != "next" {
+		t.Errorf("the storage has %q, want the newer holder's data", storage.data)
+	}
+}
+
+// isWriteWaitingForMutex reads the goroutines' stacks, because synctest.Wait does not return while one
+// of them waits for a mutex.
+func isWriteWaitingForMutex() bool {
+	var stacks strings.Builder
+	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2)
+	for stack := range strings.SplitSeq(stacks.String(), "\n\n") {
+		if strings.Contains(stack, "[sync.Mutex.Lock") && strings.Contains(stack, "(*Storage).Write") {
+			return true
+		}
+	}
+	return false
 }

@@ -88,3 +88,34 @@ func TestStartOfShardsObeysMaxRetries(t *testing.T) {
 		}
 	})
 }
+
+// outlastLease takes the quorum away for longer than a lease, but so briefly that sessions resume.
+func outlastLease(cell *chubbytest.Cell) {
+	cell.Partition([]int{0}, []int{1})
+	time.Sleep(20 * time.Second)
+	cell.Heal()
+}
+
+// A part gets a new token after an outage only if it has returned ErrStepDown, which otherwise ends Run.
+func TestPartKeepsTokenUnlessItStepsDown(t *testing.T) {
+	for _, result := range []error{context.Canceled, chubby.ErrStepDown} {
+		inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
+			shards, err := recipes.NewShards(cell.Node(0).Client, "/tenants", []string{"acme"})
+			must(t, err)
+			sick := errors.New("no route to the database")
+			var tokens []chubby.Sequencer
+			work := func(ctx context.Context, _ string, token chubby.Sequencer) error {
+				if tokens = append(tokens, token); len(tokens) > 1 {
+					return errors.Join(chubby.ErrStepDown, sick)
+				}
+				go outlastLease(cell)
+				<-ctx.Done()
+				return errors.Join(result, ctx.Err())
+			}
+			wantErr(t, shards.Run(within(t, 2*time.Minute), recipes.Instance{ID: "a"}, work), sick)
+			if len(tokens) != 2 || (tokens[0] != tokens[1]) != (result == chubby.ErrStepDown) {
+				t.Errorf("a part that returns %q got the tokens %v", result, tokens)
+			}
+		})
+	}
+}
