@@ -19,8 +19,10 @@ storage: bob may write
 storage: ann may not write: stale sequencer: epoch #, generation # of /storage/writer; epoch #, generation # was seen
 cell: chubby: set /storage/log: stale sequencer
 two readers, one generation: true
-storage: a reader may not write: `
-	if got := regexp.MustCompile(`\d+`).ReplaceAllString(out.String(), "#"); !strings.HasPrefix(got, want) {
+storage: a reader may not write: sequencer of the wrong lock: expected "/storage/writer" in cell "local", exclusive; ` +
+		`got "/storage/writer" in cell "local", shared (fence.New got the expected one)
+`
+	if got := regexp.MustCompile(`\d+`).ReplaceAllString(out.String(), "#"); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }

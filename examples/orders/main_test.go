@@ -6,9 +6,13 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"regexp"
 	"testing"
+	"testing/synctest"
 
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbyhttp"
 	"github.com/chubbygo/chubby/chubbytest"
 )
 
@@ -90,4 +94,34 @@ func TestRunServesOrdersAsSingleNode(t *testing.T) {
 	if err := <-ended; err != nil {
 		t.Error(err)
 	}
+}
+
+// lateStore delivers the write of order 2 after its sender's leadership has ended.
+type lateStore struct{ store }
+
+func (s lateStore) Set(ctx context.Context, path string, data []byte, conds ...chubby.Cond) (chubby.Stat, error) {
+	if string(data) == "2" {
+		if err := chubbyhttp.Leadership(ctx).Resign(context.Background()); err != nil {
+			return chubby.Stat{}, err
+		}
+	}
+	return s.store.Set(context.Background(), path, data, conds...)
+}
+
+// A former leader cannot use up a number, even if nobody has taken that number since it was read.
+func TestFormerLeaderCannotNumberOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, node := t.Context(), chubbytest.NewCell(t, 1).Leader()
+		orders := chubbyhttp.ToLeader(node.Client, election, &shop{store: lateStore{node}})
+		defer orders.Close()
+		ended := make(chan error)
+		go func() { ended <- node.RunLeader(ctx, election, []byte("n0"), orders.Lead) }()
+		for range 2 {
+			orders.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("POST", "/", nil))
+		}
+		<-ended
+		if last, err := node.Get(ctx, lastOrder); string(last.Data) != "1" {
+			t.Errorf("the last order is %q (%v), want 1", last.Data, err)
+		}
+	})
 }
