@@ -4,11 +4,13 @@ import (
 	"fmt"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 // failing is a test that may fail without the one that runs it.
@@ -78,6 +80,60 @@ func TestDialIgnoresMisnamedNode(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// A test may end while its network or its disks are too slow for a node to catch up.
+func TestCleanupEndsDelayAndSlowDisk(t *testing.T) {
+	for name, slowDown := range map[string]func(*Cell, int){
+		"Delay":    func(cell *Cell, _ int) { cell.Delay(20*time.Second, 20*time.Second) },
+		"SlowDisk": func(cell *Cell, i int) { cell.SlowDisk(i, 9*time.Second) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cell := NewCell(t, 3)
+				waitForAllNodes(t, cell)
+				leader := cell.Leader()
+				behind := (cell.Index(leader) + 1) % 3
+				cell.Stop(behind)
+				if _, err := leader.Set(t.Context(), "/key", nil); err != nil {
+					t.Fatal(err)
+				}
+				cell.Partition([]int{behind})
+				cell.Restart(behind)
+				cell.Stop(cell.Index(leader)) // so catching up needs an election too
+				for i := range 3 {
+					slowDown(cell, i)
+				}
+			})
+		})
+	}
+}
+
+// The DNS name of replicas without disks has all of them after concurrent calls of Restart and Add.
+func TestConcurrentStartsKeepReplicasInDNSName(t *testing.T) {
+	rounds := 100 // the calls overlap only in some rounds, and need two processors for that
+	if testing.Short() {
+		rounds = 5
+	}
+	for range rounds {
+		synctest.Test(t, func(t *testing.T) {
+			cell := NewCell(t, 3, func(o *chubby.Options) { o.Expect = 3 })
+			cell.Kill(1)
+			cell.Kill(2)
+			var starts sync.WaitGroup
+			starts.Go(func() { cell.Restart(1) })
+			starts.Go(func() { cell.Restart(2) })
+			starts.Go(func() { cell.Add() })
+			starts.Wait()
+			hosts, err := memnet.Named{Host: cell.net.Host(clientHost)}.LookupHost(t.Context(), replicasName)
+			if len(hosts) != 4 {
+				t.Errorf("the name resolves to %v (%v), want four replicas", hosts, err)
+			}
+			for i := range 4 {
+				cell.Kill(i) // so that the cleanup waits for no bootstrap
+			}
+		})
+	}
 }
 
 func waitForAllNodes(t *testing.T, cell *Cell) {

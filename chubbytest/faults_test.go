@@ -7,8 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -86,7 +84,7 @@ func (r *register) write(ctx context.Context, p *process, token chubby.Sequencer
 
 func (r *register) service(patience time.Duration, main mainFunc) func() chubbytest.Service {
 	return func() chubbytest.Service {
-		return chubbytest.Service{Main: main, Patience: patience, CancelCalls: true, Check: func(context.Context) error {
+		return chubbytest.Service{Main: main, Patience: patience, Check: func(context.Context) error {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			return r.damage
@@ -229,46 +227,6 @@ func TestLateCallUnderSameLeaderNeedsMoreThanFencing(t *testing.T) {
 		t.Error("the hint blames fencing")
 	}
 	mustPass(t, under("timeout"), service(&register{versioned: true}))
-}
-
-func TestInjectedTimeoutPassesUsualTests(t *testing.T) {
-	var recognized atomic.Bool
-	mustPass(t, under("timeout"), unchecked(asLeader(every(time.Second, func(ctx context.Context, p *process, token chubby.Sequencer) error {
-		ctx, cancel := context.WithTimeout(ctx, time.Minute)
-		defer cancel()
-		err := poll(ctx, p, token)
-		if _, ok := err.(net.Error); ok && os.IsTimeout(err) && errors.Is(err, context.DeadlineExceeded) && errors.Is(err, os.ErrDeadlineExceeded) {
-			recognized.Store(true)
-		}
-		return err
-	}))))
-	if !recognized.Load() {
-		t.Error("no error was recognized as a timeout")
-	}
-}
-
-// A leader must step down after a failed write, also if its context has ended by then.
-func TestCancelledWriteNeedsNewToken(t *testing.T) {
-	service := func(r *register, timeout time.Duration, afterCancel error) func() chubbytest.Service {
-		return r.service(shortPatience, asLeader(func(ctx context.Context, p *process, token chubby.Sequencer) (err error) {
-			for err == nil {
-				time.Sleep(time.Second)
-				attempt, cancel := context.WithTimeout(ctx, timeout)
-				err = r.write(attempt, p, token)
-				cancel()
-			}
-			if ctx.Err() != nil {
-				return afterCancel
-			}
-			return chubby.ErrStepDown
-		}))
-	}
-	trial := under("quorum loss")
-	for _, timeout := range []time.Duration{time.Second, time.Hour} {
-		mustFail(t, trial, service(&register{fenced: true}, timeout, context.Canceled), "went back", "same token", "return ErrStepDown")
-		mustPass(t, trial, service(&register{fenced: true}, timeout, chubby.ErrStepDown))
-		mustPass(t, trial, service(&register{versioned: true}, timeout, context.Canceled))
-	}
 }
 
 func TestIdlePeriodOutlastsWatchdog(t *testing.T) {

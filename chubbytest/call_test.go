@@ -1,0 +1,142 @@
+package chubbytest_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"os"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
+)
+
+// writeUntil writes each second, with a timeout unless that is 0, and returns the first error that is
+// not to be retried.
+func (r *register) writeUntil(timeout time.Duration, retries func(error) bool) workFunc {
+	return func(ctx context.Context, p *process, token chubby.Sequencer) (err error) {
+		for err == nil || retries(err) {
+			time.Sleep(time.Second)
+			attempt, cancel := ctx, func() {}
+			if timeout > 0 {
+				attempt, cancel = context.WithTimeout(ctx, timeout)
+			}
+			err = r.write(attempt, p, token)
+			cancel()
+		}
+		return err
+	}
+}
+
+func never(error) bool { return false }
+
+func isContextDeadline(err error) bool { return errors.Is(err, context.DeadlineExceeded) }
+
+// thenStepDown is a leader that steps down whenever work returns.
+func thenStepDown(work workFunc) mainFunc {
+	return asLeader(func(ctx context.Context, p *process, token chubby.Sequencer) error {
+		return errors.Join(chubby.ErrStepDown, work(ctx, p, token))
+	})
+}
+
+// thenStepDownUnlessCancelled is a leader that wrongly keeps its token after a cancelled write.
+func thenStepDownUnlessCancelled(work workFunc) mainFunc {
+	return asLeader(func(ctx context.Context, p *process, token chubby.Sequencer) error {
+		if err := work(ctx, p, token); ctx.Err() != nil {
+			return err
+		}
+		return chubby.ErrStepDown
+	})
+}
+
+func withCancelCalls(setup func() chubbytest.Service) func() chubbytest.Service {
+	return func() chubbytest.Service {
+		s := setup()
+		s.CancelCalls = true
+		return s
+	}
+}
+
+// A leader that retries a write after a timeout fails, whichever of the usual tests it uses for a timeout.
+func TestInjectedTimeoutReachesRetry(t *testing.T) {
+	for name, isTimeout := range map[string]func(error) bool{
+		"context.DeadlineExceeded": isContextDeadline,
+		"os.ErrDeadlineExceeded":   func(err error) bool { return errors.Is(err, os.ErrDeadlineExceeded) },
+		"os.IsTimeout":             os.IsTimeout,
+		"net.Error": func(err error) bool {
+			e, ok := err.(net.Error)
+			return ok && e.Timeout()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := &register{fenced: true}
+			mustFail(t, under("timeout"), r.service(shortPatience, thenStepDown(r.writeUntil(time.Minute, isTimeout))), "went back")
+		})
+	}
+}
+
+// A call without a deadline gets no context.DeadlineExceeded, which its service may take for a shutdown.
+func TestTimeoutWithoutDeadlineIsNoContextError(t *testing.T) {
+	r := &register{fenced: true}
+	mustPass(t, under("timeout"), r.service(shortPatience, thenStepDown(r.writeUntil(0, isContextDeadline))))
+}
+
+// With CancelCalls, a leader must step down after a cancelled write, unless the write has a version check.
+func TestCancelledWriteNeedsNewToken(t *testing.T) {
+	timeouts := []time.Duration{time.Second, 0}
+	if testing.Short() {
+		timeouts = timeouts[:1]
+	}
+	for _, timeout := range timeouts {
+		service := func(r *register, lead func(workFunc) mainFunc) func() chubbytest.Service {
+			return withCancelCalls(r.service(shortPatience, lead(r.writeUntil(timeout, never))))
+		}
+		trial := under("quorum loss")
+		mustFail(t, trial, service(&register{fenced: true}, thenStepDownUnlessCancelled), "went back", "same token", "return ErrStepDown")
+		mustPass(t, trial, service(&register{fenced: true}, thenStepDown))
+		mustPass(t, trial, service(&register{versioned: true}, thenStepDownUnlessCancelled))
+	}
+}
+
+// Without CancelCalls, an outage delays no call, because that could fail a correct service.
+func TestCancelCallsIsOptIn(t *testing.T) {
+	r := &register{fenced: true}
+	mustPass(t, under("quorum loss"), r.service(shortPatience, thenStepDownUnlessCancelled(r.writeUntil(0, never))))
+}
+
+// A holder under WithLock passes with CancelCalls, because each call of WithLock gets a new token.
+func TestCancelCallsPassesWithLock(t *testing.T) {
+	r := &register{fenced: true}
+	mustPass(t, under("quorum loss"), withCancelCalls(r.service(shortPatience, func(ctx context.Context, p *process) error {
+		for ; ctx.Err() == nil; time.Sleep(time.Second) {
+			_ = p.Node.WithLock(ctx, "/job", func(ctx context.Context, l *chubby.Lock) error {
+				return r.writeUntil(0, never)(ctx, p, l.Sequencer())
+			})
+		}
+		return nil
+	})))
+}
+
+// With CancelCalls, a leader that steps down after a cancelled call still resumes once with the same token.
+func TestCancelCallsStillLetsLeaderResume(t *testing.T) {
+	var last atomic.Value
+	var resumed atomic.Bool
+	mustPass(t, under("quorum loss"), withCancelCalls(unchecked(asLeader(func(ctx context.Context, p *process, token chubby.Sequencer) error {
+		if last.Swap(token) == token {
+			resumed.Store(true)
+		}
+		for ; ctx.Err() == nil; time.Sleep(time.Second) {
+			// Only a delayed call counts, because the lease can also end during a call by chance.
+			began := time.Now()
+			if poll(ctx, p, token) != nil && time.Since(began) > 5*time.Second {
+				return chubby.ErrStepDown
+			}
+		}
+		return ctx.Err()
+	}))))
+	if !resumed.Load() {
+		t.Error("no leader has resumed with its token")
+	}
+}
