@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -119,4 +120,24 @@ func TestHangingTargetPausesWritesBriefly(t *testing.T) {
 			c.makeLeader(1)
 		})
 	}
+}
+
+// The Raft leader does not keep writes paused for a slow target that has crashed.
+func TestCrashedTargetPausesWritesBriefly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCellWithSlowTarget(t, 400*time.Millisecond, time.Millisecond)
+		var killing sync.WaitGroup // Kill waits for the slow disk.
+		defer killing.Wait()
+		killing.Go(func() {
+			time.Sleep(100 * time.Millisecond)
+			c.Kill(0)
+		})
+		began := time.Now()
+		if err := c.Node(2).TransferLeadership(t.Context(), "n0"); !errors.Is(err, chubby.ErrConflict) {
+			t.Errorf("got %v, want ErrConflict", err)
+		}
+		if c.timeWrite(2); time.Since(began) > 600*time.Millisecond {
+			t.Errorf("the next write ended after %v", time.Since(began))
+		}
+	})
 }
