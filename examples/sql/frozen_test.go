@@ -49,8 +49,8 @@ func oldLeader(source string, bounded bool) error {
 		return err
 	}
 	defer db.Close()
-	return frozenGuard(bounded).Do(context.Background(), db, holder(1, 5), func(tx *sql.Tx) error {
-		if err := write(tx, holder(1, 5)); err != nil {
+	return frozenGuard(bounded).Do(context.Background(), db, holder(1, 5), func(db *sql.Tx) error {
+		if err := write(db, holder(1, 5)); err != nil {
 			return err
 		}
 		fmt.Println("inside")
@@ -93,7 +93,7 @@ func TestFrozenLeaderBlocksSuccessorOnlyIfUnbounded(t *testing.T) {
 			// The successor's own idle timeout is long, so that PostgreSQL does not abort the
 			// successor's transaction on a slow machine.
 			successor := sqlfence.NewPostgres("local", "/payer", time.Hour)
-			err := successor.Do(ctx, db, holder(1, 7), func(tx *sql.Tx) error { return write(tx, holder(1, 7)) })
+			err := successor.Do(ctx, db, holder(1, 7), func(db *sql.Tx) error { return write(db, holder(1, 7)) })
 			t.Logf("the successor, after %v: %v", time.Since(began).Round(time.Millisecond), err)
 			if bounded && err != nil || !bounded && !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("the successor: %v", err)

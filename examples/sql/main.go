@@ -64,7 +64,7 @@ func main() {
 	fmt.Println("balance:", balance)
 }
 
-func withdraw(tx *sql.Tx) error {
-	_, err := tx.Exec("UPDATE account SET balance = balance - 10")
+func withdraw(db *sql.Tx) error {
+	_, err := db.Exec("UPDATE account SET balance = balance - 10")
 	return err
 }

@@ -35,7 +35,7 @@ func write(tx *sql.Tx, s fence.Sequencer) error {
 // transaction that the database has aborted.
 func do(t *testing.T, db *sql.DB, level sql.IsolationLevel, s fence.Sequencer) error {
 	if level == sql.LevelDefault {
-		return guard.Do(t.Context(), db, s, func(tx *sql.Tx) error { return write(tx, s) })
+		return guard.Do(t.Context(), db, s, func(db *sql.Tx) error { return write(db, s) })
 	}
 	for attempt := 0; ; attempt++ {
 		err := func() error {
