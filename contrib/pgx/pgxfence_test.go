@@ -121,6 +121,24 @@ func TestHungCallDelaysOnlyItsOwnToken(t *testing.T) {
 	}
 }
 
+// Work that still hangs after its context has ended leaves its place in the pool to other calls.
+func TestHungWorkDoesNotUseUpPool(t *testing.T) {
+	withFake(t, func(t *testing.T, guard *Guard, db *pgxpool.Pool) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		err := guard.Do(ctx, db, token, func(pgx.Tx) error {
+			time.Sleep(2 * time.Second)
+			if got := db.Stat().TotalConns(); got != 0 {
+				t.Errorf("the pool counts %d connections, want 0", got)
+			}
+			return nil
+		})
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v, want context.DeadlineExceeded", err)
+		}
+	})
+}
+
 // At twice the load that the database can take, calls still succeed, and few lose their connection.
 func TestOverloadClosesFewConnections(t *testing.T) {
 	withFake(t, func(t *testing.T, guard *Guard, db *pgxpool.Pool) {
