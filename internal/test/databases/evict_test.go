@@ -172,7 +172,10 @@ func evictWaiters(t *testing.T, e eviction) {
 	e.awaitSessions(t, waiters, waitsForRow)
 	must(t, e.connect(t, "").write(t, 2))
 	for _, wait := range waits {
-		wantSQLState(t, wait(), terminated)
+		// A waiter can get the row just before its own eviction, and then only finds its connection closed.
+		if err := wait(); err == nil || errors.Is(err, fence.ErrStale) {
+			t.Errorf("a waiter got %v, want the error of an eviction", err)
+		}
 	}
 }
 
