@@ -12,6 +12,7 @@ import (
 	"database/sql"
 	"fmt"
 	"log"
+	"time"
 
 	_ "modernc.org/sqlite"
 
@@ -39,6 +40,8 @@ func main() {
 	}
 	guard := sqlfence.New("local", "/payer")
 	pay := func(who string, l *chubby.Leadership) {
+		ctx, cancel := context.WithTimeout(ctx, 30*time.Second) // or an unreachable database blocks the leader
+		defer cancel()
 		err := guard.Do(ctx, db, l.Sequencer(), withdraw)
 		fmt.Printf("%s pays: %v\n", who, err)
 	}
