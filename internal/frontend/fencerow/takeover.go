@@ -10,11 +10,11 @@ type Exec func(statements ...string) (hasRows bool, err error)
 // If an older holder is in the way, LockRow evicts it, or waits for it behind Pgpool-II. Fencing does not
 // depend on LockRow, so continue with the UPDATE that sqlfence documents.
 func LockRow(exec Exec, name string, s fence.Sequencer) error {
-	isBlocked, err := exec(TryLockSQL(name, s), format(isBlockedSQL, name, s))
+	isBlocked, err := exec(format(tryLockSQL, name, s), format(isBlockedSQL, name, s))
 	if err != nil || !isBlocked {
 		return err
 	}
-	// The question makes PostgreSQL log an error, so it is asked only when there is somebody to evict.
+	// The question makes PostgreSQL log an error, so it is asked only if an older holder is in the way.
 	isPgpool, err := detectPgpool(exec)
 	if err != nil {
 		return err
@@ -28,7 +28,8 @@ func LockRow(exec Exec, name string, s fence.Sequencer) error {
 }
 
 // detectPgpool asks for pool_version, which Pgpool-II answers itself. PostgreSQL returns an error
-// instead, and the savepoint keeps the transaction usable after that error.
+// instead, and the savepoint keeps the transaction usable after that error. Any error counts as
+// PostgreSQL's, because Pgpool-II has no reason to refuse, and a broken connection sends nothing more.
 func detectPgpool(exec Exec) (isPgpool bool, err error) {
 	// The SELECT only makes this a batch. If BEGIN was part of a batch, as in contrib/pgx, Pgpool-II before
 	// 4.3.6 would send a single SAVEPOINT to a standby that is not in the transaction.
