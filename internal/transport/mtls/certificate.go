@@ -193,11 +193,14 @@ func (s *Security) Refresh() { s.ownCert.refresh() }
 // NeedsRefresh reports whether the certificate may be renewed, so that RunRefresh has work to do.
 func (s *Security) NeedsRefresh() bool { return s != nil && s.ownCert.hasCallbacks }
 
-// RunRefresh keeps the result of Validity up to date while there is no handshake. It returns when
-// ctx is cancelled.
+// RunRefresh keeps the result of Validity up to date while there is no handshake, and warns if a
+// member's files stop working. It returns when ctx is cancelled.
 func (s *Security) RunRefresh(ctx context.Context) {
 	for life.Sleep(ctx, certificateRefreshInterval) {
 		s.ownCert.refresh()
+		if s.files != nil {
+			s.files.warnIfUnusable()
+		}
 	}
 }
 
