@@ -165,6 +165,7 @@ func newBulkyCA(t *testing.T, nameBytes int) *testca.CA {
 // accept runs dial on one end of a connection, and returns the error of the member's handshake on the other.
 func (f *renewalFiles) accept(dial func(net.Conn)) error {
 	near, far := net.Pipe()
+	near.SetDeadline(time.Now().Add(time.Minute)) // a pipe has no buffer, so a failed handshake can block both ends
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -211,19 +212,21 @@ func (f *renewalFiles) wantLogged(want ...string) {
 // A member keeps its previous CAs and warns if added CAs do not fit into a handshake, so its peers can
 // connect with a file of any size.
 func TestMemberKeepsCAsThatFitIntoHandshake(t *testing.T) {
-	ca := testca.New(t)
-	own, peer := ca.Issue(t, "n0"), asPeer(t, ca.Issue(t, "client"))
-	for nameBytes := 13_000; nameBytes < 17_000; nameBytes += 200 {
-		f := newRenewalFiles(t, "n0", ca, own)
-		f.trust(ca, newBulkyCA(t, nameBytes))
-		if err := f.accept(peer); err != nil {
-			t.Fatalf("a name of %d bytes: %v", nameBytes, err)
+	synctest.Test(t, func(t *testing.T) {
+		ca := testca.New(t)
+		own, peer := ca.Issue(t, "n0"), asPeer(t, ca.Issue(t, "client"))
+		for nameBytes := 13_000; nameBytes < 17_000; nameBytes += 200 {
+			f := newRenewalFiles(t, "n0", ca, own)
+			f.trust(ca, newBulkyCA(t, nameBytes))
+			if err := f.accept(peer); err != nil {
+				t.Fatalf("a name of %d bytes: %v", nameBytes, err)
+			}
+			warned := strings.Contains(f.log.String(), "fewer CAs")
+			if nameBytes <= 13_600 && warned || nameBytes > maxCredentialBytes && !warned {
+				t.Errorf("a name of %d bytes: got the log %q", nameBytes, &f.log)
+			}
 		}
-		warned := strings.Contains(f.log.String(), "fewer CAs")
-		if nameBytes <= 13_600 && warned || nameBytes > maxCredentialBytes && !warned {
-			t.Errorf("a name of %d bytes: got the log %q", nameBytes, &f.log)
-		}
-	}
+	})
 }
 
 // A member keeps its certificate and warns if a bundle is appended to the renewed one.
