@@ -3,8 +3,11 @@ package recipes_test
 import (
 	"context"
 	"errors"
+	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/chubbygo/chubby"
@@ -192,6 +195,55 @@ func TestLockerRunAllowsRetryAfterPanic(t *testing.T) {
 		for _, want := range []bool{true, false} {
 			if ran, err := jobs.Run(t.Context(), "report", func(context.Context) error { return nil }); ran != want || err != nil {
 				t.Errorf("ran %v, %v; want %v", ran, err, want)
+			}
+		}
+	})
+}
+
+// A request that a partition delays until another process has begun a later run starts no extra run.
+func TestLockerRefusesDelayedRequestAfterLaterRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cell := chubbytest.NewCell(t, 3)
+		healthy := cell.Index(cell.Leader())
+		cut, _ := others(healthy)
+		const interval = 3 * time.Second
+		var runs atomic.Int64
+		run := func(i int) error {
+			jobs, err := recipes.NewLocker[*chubby.Lock](cell.Node(i).Client, "/jobs", interval*9/10)
+			if err == nil {
+				_, err = jobs.Run(t.Context(), "report", func(context.Context) error { runs.Add(1); return nil })
+			}
+			return err
+		}
+		must(t, run(cut))
+		time.Sleep(interval)
+		cell.Partition([]int{cut})
+		delayed := running(t, func(context.Context) error { return run(cut) })
+		time.Sleep(interval)
+		must(t, run(healthy))
+		cell.Heal()
+		must(t, <-delayed)
+		if got := runs.Load(); got != 2 {
+			t.Errorf("got %d runs, want 2", got)
+		}
+	})
+}
+
+// A Locker counts a run whose start is slightly in the future, but ignores a start from a clock that
+// is far ahead.
+func TestLockerIgnoresOnlyStartFarInFuture(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := chubbytest.NewCell(t, 1).Leader().Client
+		jobs, err := recipes.NewLocker[*chubby.Lock](c, "/jobs", time.Hour)
+		must(t, err)
+		for ahead, want := range map[time.Duration]bool{
+			-61 * time.Minute: true, -59 * time.Minute: false, 59 * time.Minute: false, 61 * time.Minute: true,
+		} {
+			_, err := c.Set(t.Context(), "/jobs/report", strconv.AppendInt(nil, time.Now().Add(ahead).UnixMilli(), 10))
+			must(t, err)
+			ran, err := jobs.Run(t.Context(), "report", func(context.Context) error { return nil })
+			if ran != want || err != nil {
+				t.Errorf("last start %v ahead: ran %v, %v; want %v", ahead, ran, err, want)
 			}
 		}
 	})

@@ -57,3 +57,26 @@ func TestWaitingCallsObeyMaxRetries(t *testing.T) {
 		})
 	}
 }
+
+// Barrier.Hold and DoubleBarrier.Enter return ErrSessionExpired if an outage ends their session while
+// they wait.
+func TestHoldAndEnterReportExpiredSession(t *testing.T) {
+	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
+		cut, _ := others(cell.Index(cell.Leader()))
+		first, err := recipes.NewBarrier(cell.Leader().Client, "/wait")
+		must(t, err)
+		_, err = first.Hold(t.Context())
+		must(t, err)
+		second, err := recipes.NewBarrier(cell.Node(cut).Client, "/wait")
+		must(t, err)
+		meeting, ctx := double(t, cell.Node(cut), 2), within(t, 5*time.Minute)
+		held := running(t, func(context.Context) error { _, err := second.Hold(ctx); return err })
+		entered := running(t, func(context.Context) error { _, err := meeting.Enter(ctx); return err })
+		time.Sleep(time.Second)
+		cell.Partition([]int{cut})
+		time.Sleep(time.Minute)
+		cell.Heal()
+		wantErr(t, <-held, chubby.ErrSessionExpired)
+		wantErr(t, <-entered, chubby.ErrSessionExpired)
+	})
+}
