@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -38,6 +39,7 @@ type server struct {
 	driver, dir string
 	poolerDir   string  // has the socket of PgBouncer, if that runs
 	admin       *sql.DB // nil for SQLite
+	process     *os.Process
 	databases   atomic.Int64
 	// source returns the data source name for a database whose socket or file is in dir.
 	source func(dir, database string, limits timeouts) string
@@ -72,7 +74,7 @@ func startPostgres(t testing.TB, driver string) *server {
 		"-D", "data", "-U", "postgres", "-A", "trust", "--no-sync", "--no-locale").CombinedOutput(); err != nil {
 		t.Fatalf("initdb: %v\n%s", err, out)
 	}
-	// The standby does not exist, so a scenario that turns synchronous_commit on waits for it.
+	// A scenario that turns synchronous_commit on waits for the standby, which only startStandby starts.
 	s.run(t, s.command(t, filepath.Join(*postgresDir, "postgres"), "-D", "data", "-k", s.dir, "-p", "5432", "-h", "", "-F", "-N", "300",
 		"--synchronous_standby_names=standby", "--synchronous_commit=local"), syscall.SIGQUIT, "postgres")
 	// The roles differ in their rights to evict app.
@@ -83,6 +85,21 @@ func startPostgres(t testing.TB, driver string) *server {
 }
 
 func startPostgresForPgx(t testing.TB) *server { return startPostgres(t, "pgx") }
+
+// startStandby starts a synchronous standby, which reaches s through the socket in primaryDir.
+func (s *server) startStandby(t testing.TB, primaryDir string) *server {
+	standby := &server{driver: s.driver, dir: makeDir(t), source: s.source}
+	if out, err := standby.command(t, filepath.Join(*postgresDir, "pg_basebackup"),
+		"-D", "data", "-h", s.dir, "-p", "5432", "-U", "postgres", "-R", "--no-sync", "--checkpoint=fast").CombinedOutput(); err != nil {
+		t.Fatalf("pg_basebackup: %v\n%s", err, out)
+	}
+	standby.run(t, standby.command(t, filepath.Join(*postgresDir, "postgres"), "-D", "data", "-k", standby.dir, "-p", "5432", "-h", "", "-F", "-N", "300",
+		"--primary_conninfo=application_name=standby user=postgres port=5432 host="+primaryDir), syscall.SIGQUIT, "postgres")
+	waitFor(t, "the standby to be synchronous", func() bool {
+		return s.admin.QueryRow("SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'").Scan(new(int)) == nil
+	})
+	return standby
+}
 
 // startPgBouncer starts PostgreSQL with a pooler in transaction mode.
 func startPgBouncer(t testing.TB) *server {
@@ -169,7 +186,7 @@ func (s *server) command(t testing.TB, program string, args ...string) *exec.Cmd
 			return cmd
 		}
 	}
-	t.Fatalf("%s is missing: install postgresql, pgbouncer and mariadb-server-core", program)
+	t.Fatalf("%s is missing: install postgresql, pgbouncer, pgpool2 and mariadb-server-core", program)
 	return nil
 }
 
@@ -178,6 +195,7 @@ func (s *server) run(t testing.TB, cmd *exec.Cmd, stop os.Signal, database strin
 	var log strings.Builder
 	cmd.Stderr = &log
 	must(t, cmd.Start())
+	s.process = cmd.Process
 	exited := make(chan struct{})
 	go func() { _ = cmd.Wait(); close(exited) }()
 	t.Cleanup(func() { _ = cmd.Process.Signal(stop); <-exited })
@@ -211,6 +229,24 @@ func wantErr(t testing.TB, err, want error) {
 	if !errors.Is(err, want) {
 		t.Fatalf("got %v, want %v", err, want)
 	}
+}
+
+// hasSQLState knows the errors of both pgx and lib/pq.
+func hasSQLState(err error, code string) bool {
+	var failure interface{ SQLState() string }
+	return errors.As(err, &failure) && failure.SQLState() == code
+}
+
+// findInFile returns what the first group of pattern matches in the file.
+func findInFile(t testing.TB, file, pattern string) string {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	must(t, err)
+	match := regexp.MustCompile(pattern).FindSubmatch(text)
+	if match == nil {
+		t.Fatalf("%s has no match for %s", file, pattern)
+	}
+	return string(match[1])
 }
 
 func execAll(t testing.TB, db *sql.DB, statements ...string) {
