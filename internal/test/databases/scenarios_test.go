@@ -22,7 +22,7 @@ import (
 	"github.com/chubbygo/chubby/fence"
 )
 
-var long = flag.Bool("long", false, "run the tests that need PostgreSQL, PgBouncer and MariaDB")
+var long = flag.Bool("long", false, "run the tests that need PostgreSQL, PgBouncer, Pgpool-II and MariaDB")
 
 func needServers(t *testing.T) {
 	if !*long {
