@@ -7,7 +7,7 @@ toolchain go1.26.8
 replace github.com/chubbygo/chubby => ../..
 
 require (
-	github.com/chubbygo/chubby v0.0.0-20270104041744-c6bf42ab6f1d
+	github.com/chubbygo/chubby v0.0.0-20270104043912-a317b0ff66f3
 	github.com/jackc/pgx/v5 v5.13.0
 )
 
