@@ -337,3 +337,14 @@ func TestStartWithCertificateForAnotherNameCausesNoWarning(t *testing.T) {
 		newRenewalFiles(t, "n0", ca, ca.Issue(t, "orders")).wantLogged()
 	})
 }
+
+// A member whose files count as too large, but may still work, keeps refusing a certificate from a wrong CA.
+func TestMemberWithLargeFilesStillChecksRenewal(t *testing.T) {
+	ca := testca.New(t)
+	first := ca.Issue(t, "n0")
+	f := newRenewalFiles(t, "n0", ca, first)
+	f.trust(ca, newBulkyCA(t, maxCredentialBytes))
+	f.start("n0")
+	f.renew(testca.New(t).Issue(t, "n0"))
+	f.wantPresented(first)
+}
