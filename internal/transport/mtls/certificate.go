@@ -121,6 +121,14 @@ func (o *ownCertificate) refresh() {
 	}
 }
 
+// presents reports whether one of the user's callbacks has last returned c.
+func (o *ownCertificate) presents(c *tls.Certificate) bool {
+	leaf := leafOf(c)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return leaf.Equal(o.lastRequests[0].leaf) || leaf.Equal(o.lastRequests[1].leaf)
+}
+
 // firstToExpire returns the validity of the presented certificate that expires first, or zero if none
 // is known.
 func (o *ownCertificate) firstToExpire() validity {
@@ -198,7 +206,8 @@ func (s *Security) NeedsRefresh() bool { return s != nil && s.ownCert.hasCallbac
 func (s *Security) RunRefresh(ctx context.Context) {
 	for life.Sleep(ctx, certificateRefreshInterval) {
 		s.ownCert.refresh()
-		if s.files != nil {
+		// Only the files' own callbacks read the files again, and a program may have replaced those.
+		if s.files != nil && s.ownCert.presents(s.files.authority.Certificate()) {
 			s.files.warnIfUnusable()
 		}
 	}

@@ -195,6 +195,14 @@ func asPlainClient(issued *tls.Config) func(net.Conn) {
 	}
 }
 
+// connect makes the member present its certificate to a client of ca.
+func (f *renewalFiles) connect(ca *testca.CA) {
+	f.t.Helper()
+	if err := f.accept(asPlainClient(ca.Issue(f.t, "client"))); err != nil {
+		f.t.Fatal(err)
+	}
+}
+
 // wantLogged lets the process refresh its certificate twice, and checks all that it has logged since
 // the last call. want has a part of each line.
 func (f *renewalFiles) wantLogged(want ...string) {
@@ -276,11 +284,12 @@ func TestMemberNeverTrustsRemovedCA(t *testing.T) {
 	}
 }
 
-// Without any handshake, a member warns once each time that its files stop working together.
+// Without a further handshake, a member warns once each time that its files stop working together.
 func TestMemberWarnsOfFilesThatDoNotWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		own, other := testca.New(t), testca.New(t)
 		f := newRenewalFiles(t, "n0", own, own.Issue(t, "n0"))
+		f.connect(own)
 		for range 2 {
 			f.trust(other)
 			f.wantLogged(unverifiedMessage)
@@ -318,6 +327,7 @@ func TestChangeOfCACausesNoWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old, next := testca.New(t), testca.New(t)
 		f := newRenewalFiles(t, "n0", old, old.Issue(t, "n0"))
+		f.connect(old)
 		f.trust(old, next)
 		f.wantLogged()
 		f.renew(next.Issue(t, "n0"))
@@ -334,7 +344,9 @@ func TestChangeOfCACausesNoWarning(t *testing.T) {
 func TestStartWithCertificateForAnotherNameCausesNoWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca := testca.New(t)
-		newRenewalFiles(t, "n0", ca, ca.Issue(t, "orders")).wantLogged()
+		f := newRenewalFiles(t, "n0", ca, ca.Issue(t, "orders"))
+		f.connect(ca)
+		f.wantLogged()
 	})
 }
 
@@ -347,4 +359,16 @@ func TestMemberWithLargeFilesStillChecksRenewal(t *testing.T) {
 	f.start("n0")
 	f.renew(testca.New(t).Issue(t, "n0"))
 	f.wantPresented(first)
+}
+
+// A node that has never presented its certificate does not read it again, and so does not warn that the
+// previous one lacks its CA.
+func TestUnusedCertificateCausesNoWarning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		old, next := testca.New(t), testca.New(t)
+		f := newRenewalFiles(t, "n0", old, old.Issue(t, "n0"))
+		f.renew(next.Issue(t, "n0"))
+		f.trust(next)
+		f.wantLogged()
+	})
 }
