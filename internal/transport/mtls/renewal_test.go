@@ -372,3 +372,17 @@ func TestUnusedCertificateCausesNoWarning(t *testing.T) {
 		f.wantLogged()
 	})
 }
+
+// Files that count as too large may still work, so that warning must not hide the removal of the member's CA.
+func TestMemberWithLargeFilesWarnsOfRemovedCA(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		own, bundle := testca.New(t), newBulkyCA(t, maxCredentialBytes)
+		f := newRenewalFiles(t, "n0", own, own.Issue(t, "n0"))
+		f.trust(own, bundle)
+		f.start("n0")
+		f.connect(own)
+		f.wantLogged(tooLargeMessage)
+		f.trust(bundle)
+		f.wantLogged(unverifiedMessage)
+	})
+}
