@@ -51,7 +51,8 @@ func (s *resource) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // replica is one process of a service.
 type replica struct {
-	using  sync.RWMutex // read-locked during each request, write-locked during a restart
+	using  sync.RWMutex    // read-locked during each request, write-locked during a restart
+	conns  *http.Transport // the clients' connections to this replica
 	addr   string
 	server *http.Server
 	stop   context.CancelFunc
@@ -70,6 +71,8 @@ func (p *replica) start(t *testing.T, cell *chubbytest.Cell, i int, next http.Ha
 	h := ToLeader(node.Client, orders, next)
 	h.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
 	p.addr = l.Addr().String()
+	p.conns = &http.Transport{MaxIdleConnsPerHost: 100}
+	t.Cleanup(p.conns.CloseIdleConnections)
 	p.server = &http.Server{Handler: h}
 	go p.server.Serve(l)
 	ctx, stop := context.WithCancel(context.Background())
@@ -103,9 +106,6 @@ func TestRollingRestartLosesNoRequest(t *testing.T) {
 	for i := range replicas {
 		replicas[i].start(t, cell, i, next)
 	}
-	conns := &http.Transport{MaxIdleConnsPerHost: 100}
-	defer conns.CloseIdleConnections()
-	client := http.Client{Transport: conns}
 
 	ctx, stop := context.WithCancel(t.Context())
 	var clients sync.WaitGroup
@@ -120,6 +120,7 @@ func TestRollingRestartLosesNoRequest(t *testing.T) {
 				}
 				id := fmt.Sprint(c, ".", n)
 				url := "http://" + p.addr + "/order"
+				client := http.Client{Transport: p.conns}
 				var resp *http.Response
 				var err error
 				switch n % 3 {
@@ -162,7 +163,8 @@ func TestRollingRestartLosesNoRequest(t *testing.T) {
 			p := &replicas[i]
 			p.resign()
 			p.using.Lock()
-			conns.CloseIdleConnections()
+			// On a Transport that is in use, this could lose a response without a body.
+			p.conns.CloseIdleConnections()
 			if err := p.server.Shutdown(t.Context()); err != nil {
 				t.Error(err)
 			}
