@@ -163,7 +163,7 @@ func TestRollingRestartLosesNoRequest(t *testing.T) {
 			p := &replicas[i]
 			p.resign()
 			p.using.Lock()
-			// On a Transport that is in use, this could lose a response without a body.
+			// CloseIdleConnections can lose a response without a body, so no request may be running.
 			p.conns.CloseIdleConnections()
 			if err := p.server.Shutdown(t.Context()); err != nil {
 				t.Error(err)

@@ -35,14 +35,15 @@ type knownLeader struct {
 	transports transports  // used only for this leader
 	proxied    atomic.Bool // requests pass an HTTP proxy, which routes them by their Host
 
-	// holds counts the calls of hold minus those of release. The tracker releases a leader once
-	// without hold, when it replaces it, so the last release makes the count negative.
+	// holds counts the calls of hold minus those of release. The tracker calls release once without
+	// hold, when it knows a newer state, so the last release makes the count negative.
 	holds atomic.Int64
 }
 
 // hold keeps the idle connections to l open until release, and reports false if they are closed.
 // A request needs that until it has its response's header. net/http counts a connection as idle
-// before it delivers a response without a body, so closing it then would turn a success into 502.
+// before it delivers a response without a body. Closing the connection at that moment would turn a
+// success into 502.
 func (l *knownLeader) hold() bool {
 	for n := l.holds.Load(); n >= 0; n = l.holds.Load() {
 		if l.holds.CompareAndSwap(n, n+1) {
@@ -52,7 +53,7 @@ func (l *knownLeader) hold() bool {
 	return false
 }
 
-// release closes the idle connections once l is replaced and no request holds it. Otherwise the
+// release closes the idle connections once l is outdated and no request holds it. Otherwise the
 // server of a former leader would wait in Shutdown for connections that were never used.
 func (l *knownLeader) release() {
 	if l.holds.Add(-1) < 0 {
