@@ -1,8 +1,11 @@
 package chubbyhttp
 
 import (
+	"errors"
 	"net/http"
+	"net/http/httptest"
 	"net/http/httptrace"
+	"net/url"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -37,7 +40,7 @@ func TestEmptyResponseSurvivesChangeOfLeader(t *testing.T) {
 
 // A request that has found the leader just before a change must not use the connections while they close.
 func TestFormerLeaderCannotBeHeld(t *testing.T) {
-	l := new(knownLeader)
+	l := &knownLeader{url: &url.URL{Scheme: "http", Host: "leader"}}
 	if !l.hold() {
 		t.Fatal("the current leader cannot be held")
 	}
@@ -45,5 +48,9 @@ func TestFormerLeaderCannotBeHeld(t *testing.T) {
 	l.release() // by the last request
 	if l.hold() {
 		t.Error("a leader can be held after its connections were closed")
+	}
+	r := httptest.NewRequest("POST", "/", nil)
+	if _, err := new(forwarding).sendToLeader(r, l); !errors.Is(err, errRetry) {
+		t.Errorf("got %v, want an error that allows a retry at the next leader", err)
 	}
 }
