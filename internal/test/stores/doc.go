@@ -1,0 +1,3 @@
+// Package stores runs the code of docs/stores.md on the real servers that the flag -servers names.
+// NATS runs inside the tests, and redis-server, mongod and weed (SeaweedFS) come from PATH.
+package stores

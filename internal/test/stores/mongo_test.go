@@ -1,0 +1,137 @@
+//go:build unix
+
+package stores
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"net"
+	"testing"
+	"time"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo"
+	"go.mongodb.org/mongo-driver/v2/mongo/options"
+
+	"github.com/chubbygo/chubby/fence"
+)
+
+func startMongod(t *testing.T, port string) {
+	start(t, "mongod", "--bind_ip", "127.0.0.1", "--port", port, "--dbpath", ".", "--replSet", "jobs", "--nounixsocket", "--wiredTigerCacheSizeGB", "0.25")
+}
+
+func connectMongo(t *testing.T, uri string, n *network) *mongo.Client {
+	client, err := mongo.Connect(options.Client().ApplyURI(uri).SetDialer(n))
+	must(t, err)
+	t.Cleanup(func() { client.Disconnect(t.Context()) })
+	return client
+}
+
+func findJobs(ctx context.Context, db *mongo.Database) (jobs []string, err error) {
+	var found []struct{ Job string }
+	cursor, err := db.Collection("jobs").Find(ctx, bson.M{}, options.Find().SetSort(bson.M{"at": 1}))
+	if err == nil {
+		err = cursor.All(ctx, &found)
+	}
+	for _, f := range found {
+		jobs = append(jobs, f.Job)
+	}
+	return jobs, err
+}
+
+func insertJob(ctx context.Context, db *mongo.Database, job string) error {
+	_, err := db.Collection("jobs").InsertOne(ctx, bson.M{"job": job, "at": time.Now().UnixNano()})
+	return err
+}
+
+func mongoList(t *testing.T, db *mongo.Database) list {
+	return list{
+		lead: func(token fence.Sequencer) (seen []string, add func(string) error, err error) {
+			err = transact(t.Context(), db.Collection("fences"), token, func(ctx context.Context) (err error) {
+				seen, err = findJobs(ctx, db)
+				return err
+			})
+			return seen, func(job string) error {
+				return transact(t.Context(), db.Collection("fences"), token, func(ctx context.Context) error { return insertJob(ctx, db, job) })
+			}, err
+		},
+		jobs: func() []string {
+			jobs, err := findJobs(t.Context(), db)
+			must(t, err)
+			return jobs
+		},
+		commit: "commitTransaction",
+	}
+}
+
+func TestMongoDB(t *testing.T) {
+	t.Parallel()
+	port, n := freePorts(t, 1)[0], new(network)
+	startMongod(t, port)
+	uri := "mongodb://127.0.0.1:" + port + "/?directConnection=true"
+	admin := connectMongo(t, uri, n).Database("admin")
+	await(t, func(ctx context.Context) error {
+		admin.RunCommand(ctx, bson.M{"replSetInitiate": bson.M{}}) // fails once the set exists
+		return insertJob(ctx, admin.Client().Database("ready"), "")
+	})
+	client := connectMongo(t, uri+"&w=0&readPreference=secondary", n) // transact must override both
+	testFaults(t, n, func(t *testing.T) list { return mongoList(t, client.Database(rand.Text())) })
+
+	t.Run("work goes on after a duplicate key", func(t *testing.T) {
+		db := client.Database(rand.Text())
+		order := func(id int, job string) error {
+			return transact(t.Context(), db.Collection("fences"), grant(epoch, 1), func(ctx context.Context) error {
+				must(t, insertJob(ctx, db, job))
+				_, err := db.Collection("orders").InsertOne(ctx, bson.M{"_id": id})
+				return err
+			})
+		}
+		must(t, order(1, "first"))
+		if err := order(1, "duplicate"); !mongo.IsDuplicateKeyError(err) || errors.Is(err, fence.ErrStale) {
+			t.Errorf("the error is %v", err)
+		}
+		must(t, order(2, "next"))
+		mongoList(t, db).expect(t, "first", "next")
+	})
+	t.Run("a leader freezes inside a transaction", func(t *testing.T) {
+		db := client.Database(rand.Text())
+		l := mongoList(t, db)
+		_, add := l.mustLead(t, grant(epoch, 1))
+		must(t, add("first"))
+		limit := bson.D{{Key: "setParameter", Value: 1}, {Key: "transactionLifetimeLimitSeconds", Value: 3}}
+		must(t, admin.RunCommand(t.Context(), limit).Err())
+		frozen := false
+		stepsDown(t, transact(t.Context(), db.Collection("fences"), grant(epoch, 1), func(ctx context.Context) error {
+			err := insertJob(ctx, db, "frozen")
+			if err == nil && !frozen {
+				frozen = true
+				_, add := l.mustLead(t, grant(epoch, 2)) // waits for the limit
+				must(t, add("next"))
+			}
+			return err
+		}))
+		l.expect(t, "first", "next")
+	})
+}
+
+type unreachable struct{}
+
+func (unreachable) DialContext(context.Context, string, string) (net.Conn, error) {
+	return nil, errors.New("unreachable")
+}
+
+// Without a server, the driver takes a cancelled context for a transient error, and retries for two minutes.
+func TestMongoDBOutageEndsWithTheContext(t *testing.T) {
+	t.Parallel()
+	client, err := mongo.Connect(options.Client().SetDialer(unreachable{}))
+	must(t, err)
+	defer client.Disconnect(t.Context())
+	ctx, cancel := context.WithCancel(t.Context())
+	time.AfterFunc(100*time.Millisecond, cancel)
+	began := time.Now()
+	stepsDown(t, transact(ctx, client.Database("jobs").Collection("fences"), grant(epoch, 1), nil))
+	if took := time.Since(began); took > time.Minute {
+		t.Errorf("transact returns after %v", took)
+	}
+}
