@@ -19,15 +19,16 @@ type Option string
 
 // The options that can be at risk.
 const (
-	Dir      Option = "Dir"
-	Join     Option = "Join"
-	JoinOnly Option = "JoinOnly"
-	Network  Option = "Network"
-	Peers    Option = "Peers"
+	Dir         Option = "Dir"
+	Join        Option = "Join"
+	JoinOnly    Option = "JoinOnly"
+	MaxLogBytes Option = "MaxLogBytes" // reported by package member, while snapshots fail
+	Network     Option = "Network"
+	Peers       Option = "Peers"
 )
 
 // Options returns all options that can be at risk, in the order in which to fix them.
-func Options() []Option { return []Option{Dir, Join, JoinOnly, Network, Peers} }
+func Options() []Option { return []Option{Dir, Join, JoinOnly, MaxLogBytes, Network, Peers} }
 
 // Risk is the harm that an option can do. The zero value means that there is none.
 type Risk struct {
