@@ -3,6 +3,7 @@ package chubbygrpc
 import (
 	"context"
 	"net"
+	"sync/atomic"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -22,27 +23,45 @@ func (b *leaderBuilder) invokeUnlessFrozen(
 ) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	err := invoke(context.WithValue(ctx, unaryCallKey{}, &unaryCall{builder: b, conn: cc, cancel: cancel}))
+	err := invoke(context.WithValue(ctx, trackedCallKey{}, &trackedCall{builder: b, conn: cc, cancel: cancel}))
 	if status.Code(err) == codes.Canceled && context.Cause(ctx) == errFrozen {
 		return errFrozen
 	}
 	return err
 }
 
-type unaryCallKey struct{}
+type trackedCallKey struct{}
 
-// unaryCall is a call in invokeUnlessFrozen. gRPC may make several attempts at it, one at a time.
-type unaryCall struct {
+// trackedCall is a unary call or a stream. gRPC may make several attempts at it, one at a time.
+type trackedCall struct {
 	builder    *leaderBuilder
 	conn       *grpc.ClientConn
-	cancel     context.CancelCauseFunc
-	endAttempt func() // nil unless an attempt is being watched
+	leader     atomic.Pointer[serving.Leader] // of the newest attempt
+	cancel     context.CancelCauseFunc        // nil for a stream
+	endAttempt func()                         // nil unless an attempt is being watched
 }
 
-// watchAttempt watches an attempt that was just sent to the present leader, at peer.
-func (c *unaryCall) watchAttempt(ctx context.Context, peer net.Addr) {
-	w, l := c.builder.findWatch(c.conn), c.builder.findLeader(c.conn)
-	if w == nil || l == nil || peer == nil {
+// recordLeader runs before an attempt is sent, and waits until gRPC has the leader's address. Until
+// then gRPC uses the former leader's connection, and nothing would end the call if that one is frozen.
+// It looks again after each wait, because the leader may have changed.
+func (c *trackedCall) recordLeader(ctx context.Context) {
+	w := c.builder.findWatch(c.conn)
+	for {
+		l := w.knownLeader()
+		if c.leader.Swap(l) == l || l == nil {
+			return
+		}
+		select {
+		case <-(*w.updating.Load()).Done():
+		case <-ctx.Done():
+		}
+	}
+}
+
+// watchAttempt watches an attempt of a unary call that was just sent to peer.
+func (c *trackedCall) watchAttempt(ctx context.Context, peer net.Addr) {
+	w, l := c.builder.findWatch(c.conn), c.leader.Load()
+	if c.cancel == nil || w == nil || l == nil || peer == nil {
 		return
 	}
 	ctx, end := context.WithCancel(ctx)
@@ -61,11 +80,13 @@ func (c *unaryCall) watchAttempt(ctx context.Context, peer net.Addr) {
 type attemptHandler struct{}
 
 func (attemptHandler) HandleRPC(ctx context.Context, event stats.RPCStats) {
-	c, ok := ctx.Value(unaryCallKey{}).(*unaryCall)
+	c, ok := ctx.Value(trackedCallKey{}).(*trackedCall)
 	if !ok {
 		return
 	}
 	switch event := event.(type) {
+	case *stats.Begin, *stats.DelayedPickComplete: // the second follows a wait for a connection
+		c.recordLeader(ctx)
 	case *stats.OutHeader:
 		c.watchAttempt(ctx, event.RemoteAddr)
 	case *stats.End:
