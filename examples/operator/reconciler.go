@@ -32,8 +32,10 @@ func (r *keyCounter) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 	}
 	// The API server does not check fencing tokens, but it rejects an Update if the object has changed
 	// since it was read. So a token in the object keeps a replaced leader from overwriting the work of
-	// its successor. Tokens of different cells have no order, so ignore the token of another cell, which
-	// can come from a local run or from another cluster's backup.
+	// its successor. README.md says what other kinds of writes need.
+	//
+	// Tokens of different cells have no order, so ignore the token of another cell, which can come from
+	// a local run or from another cluster's backup.
 	last, err := fence.Parse(m.Annotations[tokenAnnotation])
 	if err == nil && last.Cell == r.token.Cell && last.Compare(r.token) > 0 {
 		return ctrl.Result{}, fmt.Errorf("a later leader has written %s with the token %v", req, last)
