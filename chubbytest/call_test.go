@@ -4,13 +4,18 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbyhttp"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/base/life"
 )
 
 // writeUntil writes each second, with a timeout unless that is 0, and returns the first error that is
@@ -98,6 +103,41 @@ func TestCancelledWriteNeedsNewToken(t *testing.T) {
 		mustPass(t, trial, service(&register{fenced: true}, thenStepDown))
 		mustPass(t, trial, service(&register{versioned: true}, thenStepDownUnlessCancelled))
 	}
+}
+
+// handlerService writes to r only in a request handler, which calls failed after a write that has failed.
+func (r *register) handlerService(failed func(*chubby.Leadership, error)) func() chubbytest.Service {
+	return withCancelCalls(r.service(shortPatience, func(ctx context.Context, p *process) error {
+		h := chubbyhttp.ToLeader(p.Node.Client, "/job", http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+			l := chubbyhttp.Leadership(q.Context())
+			if err := r.write(l.Context(), p, l.Sequencer()); err != nil {
+				failed(l, err)
+				w.WriteHeader(http.StatusBadGateway)
+				return
+			}
+			w.WriteHeader(http.StatusNoContent)
+		}))
+		h.Transport = p.Transport()
+		defer h.Close()
+		return p.Node.RunLeader(ctx, "/job", []byte("unused:80"), func(ctx context.Context, l *chubby.Leadership) error {
+			var customer sync.WaitGroup
+			defer customer.Wait()
+			customer.Go(func() { // one request at a time, because concurrent writes have no order
+				for life.Sleep(ctx, time.Second) {
+					h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "POST", "/", nil))
+				}
+			})
+			return h.Lead(ctx, l)
+		})
+	}))
+}
+
+// With CancelCalls, a request handler must call StepDown after a cancelled write or a timeout.
+func TestHandlerMustStepDown(t *testing.T) {
+	ignore := func(*chubby.Leadership, error) {}
+	mustFail(t, under("quorum loss"), (&register{fenced: true}).handlerService(ignore), "went back", "same token", "call Leadership.StepDown")
+	mustFail(t, under("timeout"), (&register{fenced: true}).handlerService(ignore), "went back", "Leadership.StepDown")
+	mustPass(t, under("quorum loss", "timeout"), (&register{fenced: true}).handlerService((*chubby.Leadership).StepDown))
 }
 
 // Without CancelCalls, an outage delays no call, because that could fail a correct service.

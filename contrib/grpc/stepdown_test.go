@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -12,6 +14,8 @@ import (
 
 	"github.com/chubbygo/chubby"
 	chubbygrpc "github.com/chubbygo/chubby/contrib/grpc"
+	"github.com/chubbygo/chubby/internal/base/life"
+	"github.com/chubbygo/chubby/internal/test/stepdowns"
 )
 
 // A handler that steps down keeps its own status, and the client's retry runs under a new token.
@@ -55,4 +59,26 @@ func TestStepDownKeepsCauseFromClients(t *testing.T) {
 			t.Errorf("the stream ended with %v", got)
 		}
 	})
+}
+
+// Whenever StepDown is called, no call begins under its token afterwards, and no row is written twice.
+func TestStepDownAtEveryMoment(t *testing.T) {
+	stepdowns.Play(t, stepdowns.Style{Run: func(ctx context.Context, r *stepdowns.Replica) {
+		s := &shop{t: r.T(), cell: r.Cell, order: func(ctx context.Context, _ int) error {
+			r.Serve(ctx, chubbygrpc.Leadership(ctx))
+			return context.Cause(ctx)
+		}}
+		server := s.listen(r.Host)
+		conn := s.dial("chubby-leader://"+stepdowns.Path, chubbygrpc.ToLeader(r.Cell.Node(2).Client)...)
+		var caller sync.WaitGroup
+		defer caller.Wait()
+		caller.Go(func() {
+			for life.Sleep(ctx, 100*time.Millisecond) {
+				call, cancel := context.WithTimeout(ctx, 5*time.Second)
+				r.CheckError(conn.Invoke(call, "/shop/Order", new(message), new(message)))
+				cancel()
+			}
+		})
+		r.RunLeader(ctx, server.addr, server.leader.Lead)
+	}}, 0, stepdowns.DefaultSeeds())
 }
