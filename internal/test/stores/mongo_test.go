@@ -7,7 +7,9 @@ import (
 	"crypto/rand"
 	"errors"
 	"net"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
@@ -47,19 +49,23 @@ func insertJob(ctx context.Context, db *mongo.Database, job string) error {
 
 func mongoList(t *testing.T, db *mongo.Database) list {
 	return list{
-		lead: func(token fence.Sequencer) (seen []string, add func(string) error, err error) {
-			err = transact(t.Context(), db.Collection("fences"), token, func(ctx context.Context) (err error) {
+		lead: func(ctx context.Context, token fence.Sequencer) (seen []string, add func(string) error, err error) {
+			err = transact(ctx, db.Collection("fences"), token, func(ctx context.Context) (err error) {
 				seen, err = findJobs(ctx, db)
 				return err
 			})
 			return seen, func(job string) error {
-				return transact(t.Context(), db.Collection("fences"), token, func(ctx context.Context) error { return insertJob(ctx, db, job) })
+				return transact(ctx, db.Collection("fences"), token, func(ctx context.Context) error { return insertJob(ctx, db, job) })
 			}, err
 		},
 		jobs: func() []string {
 			jobs, err := findJobs(t.Context(), db)
 			must(t, err)
 			return jobs
+		},
+		repair: func(error) {
+			_, err := db.Collection("fences").DeleteOne(t.Context(), bson.M{"_id": "/jobs"})
+			must(t, err)
 		},
 		commit: "commitTransaction",
 	}
@@ -94,6 +100,32 @@ func TestMongoDB(t *testing.T) {
 		must(t, order(2, "next"))
 		mongoList(t, db).expect(t, "first", "next")
 	})
+	t.Run("goroutines create the record at once", func(t *testing.T) {
+		db := client.Database(rand.Text())
+		var group sync.WaitGroup
+		for range 8 {
+			group.Go(func() {
+				if _, _, err := mongoList(t, db).lead(t.Context(), grant(epoch, 1)); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		group.Wait()
+	})
+	t.Run("a resumed leader cannot read before its late commit", func(t *testing.T) {
+		db := client.Database(rand.Text())
+		l := mongoList(t, db)
+		_, add := l.mustLead(t, grant(epoch, 1))
+		must(t, add("first"))
+		must(t, transact(t.Context(), db.Collection("fences"), grant(epoch, 1), func(ctx context.Context) error {
+			resumed, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			_, _, err := l.lead(resumed, grant(epoch, 1))
+			stepsDown(t, err)
+			return insertJob(ctx, db, "late")
+		}))
+		l.expect(t, "first", "late")
+	})
 	t.Run("a leader freezes inside a transaction", func(t *testing.T) {
 		db := client.Database(rand.Text())
 		l := mongoList(t, db)
@@ -124,14 +156,16 @@ func (unreachable) DialContext(context.Context, string, string) (net.Conn, error
 // Without a server, the driver takes a cancelled context for a transient error, and retries for two minutes.
 func TestMongoDBOutageEndsWithTheContext(t *testing.T) {
 	t.Parallel()
-	client, err := mongo.Connect(options.Client().SetDialer(unreachable{}))
-	must(t, err)
-	defer client.Disconnect(t.Context())
-	ctx, cancel := context.WithCancel(t.Context())
-	time.AfterFunc(100*time.Millisecond, cancel)
-	began := time.Now()
-	stepsDown(t, transact(ctx, client.Database("jobs").Collection("fences"), grant(epoch, 1), nil))
-	if took := time.Since(began); took > time.Minute {
-		t.Errorf("transact returns after %v", took)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		client, err := mongo.Connect(options.Client().SetDialer(unreachable{}))
+		must(t, err)
+		defer client.Disconnect(t.Context())
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(100*time.Millisecond, cancel)
+		began := time.Now()
+		stepsDown(t, transact(ctx, client.Database("jobs").Collection("fences"), grant(epoch, 1), nil))
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("transact returns after %v", took)
+		}
+	})
 }

@@ -39,6 +39,9 @@ func (f *RedisFence) Eval(ctx context.Context, token fence.Sequencer, script str
 		end
 		redis.call('SET', record, stamp)
 	end `
+	if token.Mode != fence.Exclusive {
+		return nil, fmt.Errorf("%w: %w", chubby.ErrStepDown, fence.ErrBadSequencer)
+	}
 	f.mu.Lock() // calls must arrive in order
 	defer f.mu.Unlock()
 	f.calls++
@@ -51,9 +54,12 @@ func (f *RedisFence) Eval(ctx context.Context, token fence.Sequencer, script str
 }
 
 func transact(ctx context.Context, fences *mongo.Collection, token fence.Sequencer, work func(context.Context) error) error {
+	if token.Mode != fence.Exclusive {
+		return fmt.Errorf("%w: %w", chubby.ErrStepDown, fence.ErrBadSequencer)
+	}
 	session, err := fences.Database().Client().StartSession()
 	if err != nil {
-		return err
+		return fmt.Errorf("%w: %w", chubby.ErrStepDown, err)
 	}
 	defer session.EndSession(ctx)
 	stamp := fmt.Sprintf("%020d:%020d", token.Epoch, token.Generation)
@@ -89,13 +95,21 @@ func takeOver[T, Version any](ctx context.Context, token fence.Sequencer,
 	get func(context.Context) ([]byte, Version, error), // nil and no error if there is no record
 	put func(context.Context, []byte, Version) (Version, error),
 ) (last T, write func(context.Context, T) error, err error) {
+	if token.Mode != fence.Exclusive {
+		return last, nil, fmt.Errorf("%w: %w", chubby.ErrStepDown, fence.ErrBadSequencer)
+	}
 	var record Record[T]
 	body, version, err := get(ctx)
 	if err == nil && body != nil {
 		err = json.Unmarshal(body, &record)
 		seen, bad := fence.Parse(record.Token)
-		if err = errors.Join(err, bad); err == nil && seen.Compare(token) > 0 {
-			err = fence.ErrStale
+		switch {
+		case err != nil || bad != nil:
+			err = errors.Join(err, bad)
+		case seen.Cell != token.Cell || seen.Path != token.Path:
+			err = fmt.Errorf("%w: stored %v, ours %v", fence.ErrWrongLock, seen, token)
+		case seen.Compare(token) > 0:
+			err = fmt.Errorf("%w: stored %v, ours %v", fence.ErrStale, seen, token)
 		}
 	}
 	if err != nil {
@@ -104,7 +118,7 @@ func takeOver[T, Version any](ctx context.Context, token fence.Sequencer,
 	return record.Value, func(ctx context.Context, value T) error {
 		body, err := json.Marshal(Record[T]{token.String(), rand.Text(), value})
 		if err != nil {
-			return err
+			return fmt.Errorf("%w: %w", chubby.ErrStepDown, err)
 		}
 		next, err := put(ctx, body, version)
 		if err != nil {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -25,20 +26,21 @@ func startRedis(t *testing.T, args ...string) *redis.Client {
 
 func redisList(t *testing.T, client redis.UniversalClient) list {
 	keys := []string{"{" + t.Name() + "}jobs"}
+	record := "{" + t.Name() + "}fence"
 	fences := make(map[fence.Sequencer]*RedisFence) // each token is in a process of its own
 	return list{
-		lead: func(token fence.Sequencer) (seen []string, add func(string) error, err error) {
+		lead: func(ctx context.Context, token fence.Sequencer) (seen []string, add func(string) error, err error) {
 			if fences[token] == nil {
-				fences[token] = &RedisFence{Client: client, Record: "{" + t.Name() + "}fence"}
+				fences[token] = &RedisFence{Client: client, Record: record}
 			}
 			f := fences[token]
-			reply, err := f.Eval(t.Context(), token, "return redis.call('LRANGE', KEYS[1], 0, -1)", keys)
+			reply, err := f.Eval(ctx, token, "return redis.call('LRANGE', KEYS[1], 0, -1)", keys)
 			jobs, _ := reply.([]any)
 			for _, job := range jobs {
 				seen = append(seen, job.(string))
 			}
 			return seen, func(job string) error {
-				_, err := f.Eval(t.Context(), token, push, keys, job)
+				_, err := f.Eval(ctx, token, push, keys, job)
 				return err
 			}, err
 		},
@@ -47,13 +49,14 @@ func redisList(t *testing.T, client redis.UniversalClient) list {
 			must(t, err)
 			return jobs
 		},
+		repair: func(error) { must(t, client.Del(t.Context(), record).Err()) },
 	}
 }
 
 func TestRedis(t *testing.T) {
 	t.Parallel()
 	n := new(network)
-	client := redis.NewClient(&redis.Options{Addr: startRedis(t).Options().Addr, Dialer: n.DialContext})
+	client := redis.NewClient(&redis.Options{Addr: startRedis(t).Options().Addr, Dialer: n.DialContext, ReadTimeout: time.Minute})
 	defer client.Close()
 	testFaults(t, n, func(t *testing.T) list { return redisList(t, client) })
 
@@ -67,6 +70,26 @@ func TestRedis(t *testing.T) {
 		if group.Wait(); len(l.jobs()) != 200 {
 			t.Errorf("%d of 200 jobs have arrived", len(l.jobs()))
 		}
+	})
+	t.Run("a second fence needs a new token", func(t *testing.T) {
+		first, second := redisList(t, client), redisList(t, client)
+		_, add := first.mustLead(t, grant(epoch, 1))
+		must(t, add("first"))
+		_, repeat, err := second.lead(t.Context(), grant(epoch, 1))
+		stepsDown(t, err)
+		stepsDown(t, repeat("repeated"))
+		_, add = second.mustLead(t, grant(epoch, 2))
+		must(t, add("next"))
+		first.expect(t, "first", "next")
+	})
+	t.Run("a call whose context has ended sends nothing", func(t *testing.T) {
+		l := redisList(t, client)
+		ctx, cancel := context.WithCancel(t.Context())
+		_, add, err := l.lead(ctx, grant(epoch, 1))
+		must(t, err)
+		cancel()
+		stepsDown(t, add("cancelled"))
+		l.expect(t)
 	})
 	t.Run("a failed script is not undone", func(t *testing.T) {
 		f := RedisFence{Client: client, Record: "fence"}
@@ -83,7 +106,7 @@ func TestRedisCluster(t *testing.T) {
 	must(t, admin.ClusterAddSlotsRange(t.Context(), 0, 16383).Err())
 	await(t, func(ctx context.Context) error { return admin.Exists(ctx, "key").Err() })
 	n := new(network)
-	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{admin.Options().Addr}, Dialer: n.DialContext})
+	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{admin.Options().Addr}, Dialer: n.DialContext, ReadTimeout: time.Minute})
 	defer client.Close()
 	testFaults(t, n, func(t *testing.T) list { return redisList(t, client) })
 }

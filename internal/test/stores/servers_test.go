@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"flag"
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
@@ -77,27 +78,38 @@ func start(t *testing.T, program string, args ...string) {
 type network struct{ next atomic.Pointer[fault] }
 
 type fault struct {
-	marker         string
-	send, answered chan struct{}
+	marker                      string
+	caught, cut, send, answered chan struct{}
 }
 
-// delay holds back the next request that contains marker. arrive delivers it, and awaits the reply.
-func (n *network) delay(t *testing.T, marker string) (arrive func()) {
-	f := &fault{marker, make(chan struct{}), make(chan struct{})}
+// hold holds back the next request that contains marker. Its sender waits until the channel cut is closed.
+func (n *network) hold(marker string) *fault {
+	f := &fault{marker, make(chan struct{}), make(chan struct{}), make(chan struct{}), make(chan struct{})}
 	n.next.Store(f)
-	return func() {
-		close(f.send)
-		select {
-		case <-f.answered:
-		case <-time.After(time.Minute):
-			t.Fatalf("no request with %q was answered", marker)
-		}
+	return f
+}
+
+// arrive delivers the request, and awaits the reply.
+func (f *fault) arrive() error {
+	close(f.send)
+	select {
+	case <-f.answered:
+		return nil
+	case <-time.After(time.Minute):
+		return fmt.Errorf("no request with %q was answered", f.marker)
 	}
+}
+
+// delay is like hold, but breaks the sender's connection at once.
+func (n *network) delay(marker string) *fault {
+	f := n.hold(marker)
+	close(f.cut)
+	return f
 }
 
 // loseReply loses the reply to the next request that contains marker.
 func (n *network) loseReply(marker string) {
-	n.next.Store(&fault{marker, nil, make(chan struct{})})
+	n.next.Store(&fault{marker: marker, answered: make(chan struct{})})
 }
 
 func (n *network) Dial(kind, addr string) (net.Conn, error) {
@@ -134,6 +146,8 @@ func (n *network) DialContext(ctx context.Context, kind, addr string) (net.Conn,
 			}
 			if f := n.next.Load(); f != nil && bytes.Contains(b[:k], []byte(f.marker)) && n.next.CompareAndSwap(f, nil) {
 				if f.send != nil {
+					close(f.caught)
+					<-f.cut
 					near.Close()
 					<-f.send
 				}

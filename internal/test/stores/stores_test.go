@@ -4,6 +4,7 @@ package stores
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"math"
 	"os"
@@ -39,17 +40,19 @@ func grant(epoch, generation uint64) fence.Sequencer {
 
 // A list is a list of jobs in a store.
 type list struct {
-	// lead begins a leader's function: it reads the list through the page's code.
-	lead func(fence.Sequencer) (seen []string, add func(job string) error, err error)
+	// lead begins a leader's function: it reads the list through the page's code. add uses the same context.
+	lead func(context.Context, fence.Sequencer) (seen []string, add func(job string) error, err error)
 	// jobs reads the list without the page's code.
 	jobs func() []string
+	// repair follows the page's advice for the case that every leader fails with this error.
+	repair func(error)
 	// commit is a text in the request that makes a job take effect. By default, it is the job.
 	commit string
 }
 
 func (l list) mustLead(t *testing.T, token fence.Sequencer) (seen []string, add func(string) error) {
 	t.Helper()
-	seen, add, err := l.lead(token)
+	seen, add, err := l.lead(t.Context(), token)
 	must(t, err)
 	return seen, add
 }
@@ -86,7 +89,7 @@ func testFaults(t *testing.T, n *network, newList func(*testing.T) list) {
 				jobs = append(jobs, token.String())
 			}
 			stepsDown(t, former("stale")) // it froze after its read
-			_, _, err := l.lead(formerToken)
+			_, _, err := l.lead(t.Context(), formerToken)
 			stepsDown(t, err) // it froze before its read
 			l.expect(t, jobs...)
 			former, formerToken = add, token
@@ -105,6 +108,32 @@ func testFaults(t *testing.T, n *network, newList func(*testing.T) list) {
 			l.expect(t, "first", "next")
 		}
 	})
+	t.Run("zero and shared tokens", func(t *testing.T) {
+		l, shared := newList(t), grant(epoch, 1)
+		shared.Mode = fence.Shared
+		for _, token := range []fence.Sequencer{{}, shared} {
+			_, add, err := l.lead(t.Context(), token)
+			if stepsDown(t, err); add != nil {
+				stepsDown(t, add("unfenced"))
+			}
+		}
+		l.expect(t)
+	})
+	t.Run("repair after another environment's token", func(t *testing.T) {
+		l := newList(t)
+		_, older := l.mustLead(t, grant(epoch, 1))
+		must(t, older("older"))
+		_, younger := l.mustLead(t, grant(epoch+1, 1))
+		must(t, younger("younger"))
+		_, _, err := l.lead(t.Context(), grant(epoch, 2))
+		stepsDown(t, err)
+		l.repair(err)
+		_, add := l.mustLead(t, grant(epoch, 3))
+		must(t, add("repaired"))
+		stepsDown(t, older("stale"))
+		l.expect(t, "older", "younger", "repaired")
+	})
+	t.Run("RunLeader", func(t *testing.T) { testRunLeader(t, n, newList) })
 	t.Run("lost reply", func(t *testing.T) {
 		l := newList(t)
 		_, add := l.mustLead(t, grant(epoch, 1))
@@ -123,13 +152,13 @@ func testFaults(t *testing.T, n *network, newList func(*testing.T) list) {
 			l := newList(t)
 			_, add := l.mustLead(t, grant(epoch, 1))
 			must(t, add("first"))
-			arrive := n.delay(t, cmp.Or(l.commit, "delayed"))
+			late := n.delay(cmp.Or(l.commit, "delayed"))
 			if err := add("delayed"); err != nil { // the client's retry may succeed
 				stepsDown(t, err)
 			}
 			seen, add := l.mustLead(t, grant(epoch, generation))
 			must(t, add("next"))
-			arrive()
+			must(t, late.arrive())
 			l.expect(t, append(seen, "next")...)
 		})
 	}

@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -36,12 +37,15 @@ type register[Version any] struct {
 
 func (r register[Version]) list(t *testing.T) list {
 	return list{
-		lead: func(token fence.Sequencer) ([]string, func(string) error, error) {
-			jobs, write, err := takeOver[[]string](t.Context(), token, r.get, r.put)
+		lead: func(ctx context.Context, token fence.Sequencer) ([]string, func(string) error, error) {
+			jobs, write, err := takeOver[[]string](ctx, token, r.get, r.put)
+			if err != nil {
+				return nil, nil, err
+			}
 			return slices.Clone(jobs), func(job string) error {
 				jobs = append(jobs, job)
-				return write(t.Context(), jobs)
-			}, err
+				return write(ctx, jobs)
+			}, nil
 		},
 		jobs: func() []string {
 			var record Record[[]string]
@@ -50,6 +54,17 @@ func (r register[Version]) list(t *testing.T) list {
 				must(t, json.Unmarshal(body, &record))
 			}
 			return record.Value
+		},
+		repair: func(refusal error) {
+			var record Record[json.RawMessage]
+			body, version, err := r.get(t.Context())
+			must(t, err)
+			must(t, json.Unmarshal(body, &record))
+			_, record.Token, _ = strings.Cut(refusal.Error(), "ours ")
+			body, err = json.Marshal(record)
+			must(t, err)
+			_, err = r.put(t.Context(), body, version)
+			must(t, err)
 		},
 	}
 }
@@ -175,7 +190,7 @@ func TestJetStream(t *testing.T) {
 	t.Run("other JSON is not taken for an empty record", func(t *testing.T) {
 		_, err := js.Publish(t.Context(), "events.old", []byte(`{"offset": 42}`))
 		must(t, err)
-		if _, _, err := streamRegister(js, stream, "events.old").list(t).lead(grant(epoch, 1)); !errors.Is(err, fence.ErrBadSequencer) {
+		if _, _, err := streamRegister(js, stream, "events.old").list(t).lead(t.Context(), grant(epoch, 1)); !errors.Is(err, fence.ErrBadSequencer) {
 			t.Errorf("the error is %v", err)
 		}
 	})
@@ -209,15 +224,18 @@ func TestS3(t *testing.T) {
 	client := startS3(t, n)
 	testFaults(t, n, func(t *testing.T) list { return s3Register(client, rand.Text()).list(t) })
 
+	t.Run("records of other locks", func(t *testing.T) {
+		testOtherLocks(t, func() register[*string] { return s3Register(client, rand.Text()) })
+	})
 	t.Run("a value returns before a late write arrives", func(t *testing.T) {
 		r := s3Register(client, rand.Text())
 		_, write, err := takeOver[[]string](t.Context(), grant(epoch, 1), r.get, r.put)
 		must(t, err)
 		must(t, write(t.Context(), []string{"idle"}))
-		arrive := n.delay(t, "busy")
+		late := n.delay("busy")
 		must(t, write(t.Context(), []string{"busy"})) // the SDK's retry succeeds
 		must(t, write(t.Context(), []string{"idle"}))
-		arrive()
+		must(t, late.arrive())
 		r.list(t).expect(t, "idle")
 	})
 }
