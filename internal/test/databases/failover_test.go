@@ -63,11 +63,11 @@ func TestWorkSurvivesFailoverToStandby(t *testing.T) {
 			c := startCluster(t)
 			defer c.stopPrimary()
 			manual := readManual(t, c.primary.name, c.clients.store.socketDir, c.standby.dir)
-			cell, pair := chubbytest.NewCell(t, 3), startPair(t, manual)
+			cell, pair := chubbytest.NewCell(t, 3), startPair(t, manual.openDB(t, "pgx"), manual.openDB(t, "pgx"))
 			var services []*billing
 			for _, library := range libraries {
 				if library != "pq" || !fault.stopsPQ {
-					services = append(services, startBilling(t, c, cell, manual, library))
+					services = append(services, startBilling(t, &c.calls, cell, manual, library))
 				}
 			}
 
@@ -90,8 +90,7 @@ func TestWorkSurvivesFailoverToStandby(t *testing.T) {
 
 func startCluster(t *testing.T) *cluster {
 	c := &cluster{primary: startPostgresForPgx(t).createStore(t)}
-	execAll(t, c.primary.db, sqlwitness.Schema,
-		"CREATE TABLE bills (library TEXT, order_id BIGINT, receipt TEXT)", // no constraint hides a second bill
+	execAll(t, c.primary.db, sqlwitness.Schema, billsSchema,
 		"GRANT SELECT, INSERT, UPDATE ON bills, chubby_witness TO app",
 		"ALTER ROLE app SET synchronous_commit = on")
 	c.clients, c.replication = startRelay(t, c.primary, pause), startRelay(t, c.primary, pause)
@@ -117,6 +116,9 @@ func (c *cluster) stopPrimary() {
 	c.clients.resume()
 }
 
+// billsSchema has no constraint, which would hide a second bill.
+const billsSchema = "CREATE TABLE bills (library TEXT, order_id BIGINT, receipt TEXT)"
+
 // billing is a service with a replica on each node of a cell. Its leader bills one order after the other.
 type billing struct {
 	library  string
@@ -138,8 +140,9 @@ type bill struct {
 	ended   time.Time
 }
 
-// startBilling returns when the successor of the frozen leader has billed an order.
-func startBilling(t *testing.T, c *cluster, cell *chubbytest.Cell, manual manualSettings, library string) *billing {
+// startBilling returns when the successor of the frozen leader has billed an order. Leaders hold the read
+// lock of calls during each call.
+func startBilling(t *testing.T, calls *sync.RWMutex, cell *chubbytest.Cell, manual manualSettings, library string) *billing {
 	path := "/" + library
 	b := &billing{library: library, deadline: manual.deadline, frozen: manual.openReplica(t, library, cell.Node(0).Cell(), path)}
 	t.Cleanup(func() { t.Logf("the failed calls of %s:\n%v", library, errors.Join(b.mu.errs...)) }) // after b.stop
@@ -160,9 +163,9 @@ func startBilling(t *testing.T, c *cluster, cell *chubbytest.Cell, manual manual
 		r := manual.openReplica(t, library, node.Cell(), path)
 		lead := func(ctx context.Context, l *chubby.Leadership) error {
 			for {
-				c.calls.RLock()
+				calls.RLock()
 				err := b.billNextOrder(ctx, r, l.Sequencer())
-				c.calls.RUnlock()
+				calls.RUnlock()
 				if err != nil {
 					return fmt.Errorf("%w: %w", chubby.ErrStepDown, err)
 				}
@@ -241,17 +244,17 @@ func (b *billing) checkFailover(t *testing.T, db *sql.DB, promoted time.Time) {
 
 func checkResumed(t *testing.T, after time.Duration) {
 	t.Helper()
-	t.Logf("the next commit came %.1f s after the promotion", after.Seconds())
+	t.Logf("the next commit came after %.1f s", after.Seconds())
 	if after > resumeLimit {
 		t.Errorf("the work has resumed after %v, want at most %v", after, resumeLimit)
 	}
 }
 
 // startPair starts a cell of two nodes that has the key /before. Each node's witness has a pool of its own.
-func startPair(t *testing.T, manual manualSettings) *chubbytest.Cell {
+func startPair(t *testing.T, first, second *sql.DB) *chubbytest.Cell {
 	witnesses := map[string]chubby.Witness{}
-	for _, id := range []string{"n0", "n1"} {
-		w, err := sqlwitness.New(manual.openDB(t, "pgx"), "pair")
+	for id, db := range map[string]*sql.DB{"n0": first, "n1": second} {
+		w, err := sqlwitness.New(db, "pair")
 		must(t, err)
 		witnesses[id] = w
 	}

@@ -23,8 +23,9 @@ import (
 )
 
 const (
-	manualPage = "../../../docs/sql.md"
-	manualIdle = 10 * time.Second
+	manualPage  = "../../../docs/sql.md"
+	witnessPage = "../../../docs/witness.md"
+	manualIdle  = 10 * time.Second
 )
 
 // manualSettings has the settings that the manual gives for PostgreSQL.

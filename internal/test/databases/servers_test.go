@@ -70,10 +70,8 @@ func startPostgres(t testing.TB, driver string) *server {
 		return fmt.Sprintf("host=%s port=5432 sslmode=disable user=postgres dbname=%s lock_timeout=%d",
 			dir, database, limits.lock.Milliseconds())
 	}}
-	if out, err := s.command(t, filepath.Join(*postgresDir, "initdb"),
-		"-D", "data", "-U", "postgres", "-A", "trust", "--no-sync", "--no-locale").CombinedOutput(); err != nil {
-		t.Fatalf("initdb: %v\n%s", err, out)
-	}
+	s.runTool(t, filepath.Join(*postgresDir, "initdb"),
+		"-D", "data", "-U", "postgres", "-A", "trust", "--no-sync", "--no-locale")
 	// A scenario that turns synchronous_commit on waits for the standby, which only startStandby starts.
 	s.run(t, s.command(t, filepath.Join(*postgresDir, "postgres"), "-D", "data", "-k", s.dir, "-p", "5432", "-h", "", "-F", "-N", "300",
 		"--synchronous_standby_names=standby", "--synchronous_commit=local"), syscall.SIGQUIT, "postgres")
@@ -89,23 +87,30 @@ func startPostgresForPgx(t testing.TB) *server { return startPostgres(t, "pgx") 
 // startStandby starts a synchronous standby, which reaches s through the socket in primaryDir.
 func (s *server) startStandby(t testing.TB, primaryDir string) *server {
 	standby := &server{driver: s.driver, dir: makeDir(t), source: s.source}
-	if out, err := standby.command(t, filepath.Join(*postgresDir, "pg_basebackup"),
-		"-D", "data", "-h", s.dir, "-p", "5432", "-U", "postgres", "-R", "--no-sync", "--checkpoint=fast").CombinedOutput(); err != nil {
-		t.Fatalf("pg_basebackup: %v\n%s", err, out)
-	}
-	standby.run(t, standby.command(t, filepath.Join(*postgresDir, "postgres"), "-D", "data", "-k", standby.dir, "-p", "5432", "-h", "", "-F", "-N", "300",
-		"--primary_conninfo=application_name=standby user=postgres port=5432 host="+primaryDir), syscall.SIGQUIT, "postgres")
+	standby.runTool(t, filepath.Join(*postgresDir, "pg_basebackup"),
+		"-D", "data", "-h", s.dir, "-p", "5432", "-U", "postgres", "-R", "--no-sync", "--checkpoint=fast")
+	standby.runStandby(t, primaryDir)
 	waitFor(t, "the standby to be synchronous", func() bool {
 		return s.admin.QueryRow("SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'").Scan(new(int)) == nil
 	})
 	return standby
 }
 
+func (s *server) runStandby(t testing.TB, primaryDir string) {
+	s.run(t, s.command(t, filepath.Join(*postgresDir, "postgres"), "-D", "data", "-k", s.dir, "-p", "5432", "-h", "", "-F", "-N", "300",
+		"--primary_conninfo=application_name=standby user=postgres port=5432 host="+primaryDir), syscall.SIGQUIT, "postgres")
+}
+
 // startPgBouncer starts PostgreSQL with a pooler in transaction mode.
 func startPgBouncer(t testing.TB) *server {
 	s := startPostgresForPgx(t)
-	s.poolerDir = makeDir(t)
-	pooler := &server{driver: s.driver, dir: s.poolerDir, source: s.source}
+	s.poolerDir = s.startPooler(t, s.dir, "default_pool_size = 150\nignore_startup_parameters = lock_timeout, extra_float_digits").dir
+	return s
+}
+
+// startPooler starts PgBouncer in transaction mode. It reaches s through the socket in serverDir.
+func (s *server) startPooler(t testing.TB, serverDir, settings string) *server {
+	pooler := &server{driver: s.driver, dir: makeDir(t), source: s.source}
 	must(t, os.WriteFile(filepath.Join(pooler.dir, "ini"), fmt.Appendf(nil, `[databases]
 * = host=%s port=5432 user=app
 [pgbouncer]
@@ -113,12 +118,11 @@ unix_socket_dir = %s
 listen_port = 5432
 auth_type = any
 pool_mode = transaction
-default_pool_size = 150
 max_client_conn = 500
-ignore_startup_parameters = lock_timeout, extra_float_digits
-`, s.dir, pooler.dir), 0o644))
+%s
+`, serverDir, pooler.dir, settings), 0o644))
 	pooler.run(t, pooler.command(t, "pgbouncer", "ini"), syscall.SIGKILL, "postgres")
-	return s
+	return pooler
 }
 
 func startMariaDB(t testing.TB) *server {
@@ -190,6 +194,14 @@ func (s *server) command(t testing.TB, program string, args ...string) *exec.Cmd
 	return nil
 }
 
+// runTool runs a program in the server's directory, as the server's user.
+func (s *server) runTool(t testing.TB, program string, args ...string) {
+	t.Helper()
+	if out, err := s.command(t, program, args...).CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", program, err, out)
+	}
+}
+
 // run starts the server, waits until it responds, and sends it stop when the test ends.
 func (s *server) run(t testing.TB, cmd *exec.Cmd, stop os.Signal, database string) {
 	var log strings.Builder
@@ -259,8 +271,13 @@ func execAll(t testing.TB, db *sql.DB, statements ...string) {
 
 func waitFor(t testing.TB, what string, done func() bool) {
 	t.Helper()
+	waitWithin(t, time.Minute, what, done)
+}
+
+func waitWithin(t testing.TB, limit time.Duration, what string, done func() bool) {
+	t.Helper()
 	for began := time.Now(); !done(); time.Sleep(20 * time.Millisecond) {
-		if time.Since(began) > time.Minute {
+		if time.Since(began) > limit {
 			t.Fatal("timed out waiting for", what)
 		}
 	}
