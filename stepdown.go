@@ -37,7 +37,8 @@ import (
 // The work of LeadWhile is cancelled a moment later too. So derive each write's context from Leadership.Context.
 //
 // RunLeader releases the lock when its function has returned, and then continues as after [ErrStepDown], even if the
-// function has returned nil. A leadership from Campaign is released at once, without waiting for your goroutines.
+// function has returned nil. Until the release, the cell still accepts the token, as in Publish. A leadership from
+// Campaign is released at once, without waiting for your goroutines, so Resign then returns ErrNotHeld.
 //
 // StepDown logs cause. Unless cause is nil, it can also make the term count as failed; see [FailingLeader]. The contexts
 // get a cause that matches only ErrLockLost and ErrStepDown, so that other calls do not fail with this write's error.

@@ -18,9 +18,9 @@ import (
 const ForgottenAfter = 30 * time.Second
 
 // isForgottenLocked reports whether the lock has returned, and the program has asked for its old
-// context but not for a new one.
+// context but not for a new one. A retired lock gets no new context, and has a caller that releases it.
 func (l *Lock) isForgottenLocked() bool {
-	return l.asked && l.ctx.Err() != nil && l.goneReason == nil && l.session.mu.lease.State() == holder.Active
+	return l.asked && l.retired == nil && l.ctx.Err() != nil && l.goneReason == nil && l.session.mu.lease.State() == holder.Active
 }
 
 // reportForgottenLocks tells the Listener of the forgotten locks, once after each jeopardy. The keeper

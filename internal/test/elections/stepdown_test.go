@@ -202,11 +202,15 @@ func TestStepDownOutlastsOutage(t *testing.T) {
 		<-call.ctx.Done()
 		call.StepDown(errWriteTimedOut)
 		cell.Heal()
-		if time.Sleep(10 * time.Second); call.GoneReason() != nil || call.Context().Err() == nil {
+		_ = call.Context() // only a program that has asked for the context is suspected of forgetting the lock
+		if time.Sleep(time.Minute); call.GoneReason() != nil || call.Context().Err() == nil {
 			t.Errorf("GoneReason is %v and the context has %v, want a held lock with an ended context", call.GoneReason(), call.Context().Err())
 		}
 		if lines := log.with("msg=leading"); len(lines) != 1 {
 			t.Errorf("the log says that the process leads again: %q", lines)
+		}
+		if lines := log.with("never released"); len(lines) > 0 {
+			t.Errorf("the log advises a release while the function runs: %q", lines)
 		}
 	})
 }
