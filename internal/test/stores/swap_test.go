@@ -69,6 +69,17 @@ func (r register[Version]) list(t *testing.T) list {
 	}
 }
 
+// awaitReady waits until a read and a write succeed. A new stream or bucket can lack responders for a moment.
+func (r register[Version]) awaitReady(t *testing.T) {
+	await(t, func(ctx context.Context) error {
+		_, version, err := r.get(ctx)
+		if err == nil {
+			_, err = r.put(ctx, []byte("ready"), version)
+		}
+		return err
+	})
+}
+
 func streamRegister(js jetstream.JetStream, stream jetstream.Stream, subject string) register[uint64] {
 	return register[uint64]{
 		func(ctx context.Context) ([]byte, uint64, error) {
@@ -78,7 +89,7 @@ func streamRegister(js jetstream.JetStream, stream jetstream.Stream, subject str
 			} else if err != nil {
 				return nil, 0, err
 			}
-			return m.Data, m.Sequence, nil
+			return append([]byte{}, m.Data...), m.Sequence, nil // the Data of an empty message is nil
 		},
 		func(ctx context.Context, body []byte, sequence uint64) (uint64, error) {
 			ack, err := js.Publish(ctx, subject, body, jetstream.WithExpectLastSequencePerSubject(sequence))
@@ -179,19 +190,24 @@ func TestJetStream(t *testing.T) {
 	js, _ := startNATS(t, n)
 	stream := createStream(t, js, jetstream.StreamConfig{Name: "events"})
 	t.Run("stream", func(t *testing.T) {
+		streamRegister(js, stream, "events.ready").awaitReady(t)
 		testFaults(t, n, func(t *testing.T) list { return streamRegister(js, stream, "events."+rand.Text()).list(t) })
 	})
 	t.Run("bucket", func(t *testing.T) {
 		// With more replicas, a follower could answer the reads with which the cases check the store.
 		kv, err := js.CreateKeyValue(t.Context(), jetstream.KeyValueConfig{Bucket: "jobs"})
 		must(t, err)
+		bucketRegister(kv, "ready").awaitReady(t)
 		testFaults(t, n, func(t *testing.T) list { return bucketRegister(kv, rand.Text()).list(t) })
 	})
-	t.Run("other JSON is not taken for an empty record", func(t *testing.T) {
-		_, err := js.Publish(t.Context(), "events.old", []byte(`{"offset": 42}`))
-		must(t, err)
-		if _, _, err := streamRegister(js, stream, "events.old").list(t).lead(t.Context(), grant(epoch, 1)); !errors.Is(err, fence.ErrBadSequencer) {
-			t.Errorf("the error is %v", err)
+	t.Run("other messages are not taken for a missing record", func(t *testing.T) {
+		l := streamRegister(js, stream, "events.old").list(t)
+		for _, body := range []string{`{"offset": 42}`, ""} {
+			_, err := js.Publish(t.Context(), "events.old", []byte(body))
+			must(t, err)
+			if _, _, err := l.lead(t.Context(), grant(epoch, 1)); !errors.Is(err, fence.ErrBadSequencer) {
+				t.Errorf("after the message %q, the error is %v", body, err)
+			}
 		}
 	})
 }
