@@ -91,7 +91,7 @@ func (g *guard) scanDescendants() {
 }
 
 // reapChildren collects the child processes that have exited. It reports whether it collected any,
-// and whether none is left.
+// and whether none is left. It passes suspended children to handleSuspension.
 //
 // Only here does the program's process ID, or that of its group, become free for reuse. So no
 // signal can reach an unrelated process.
@@ -106,7 +106,7 @@ func (g *guard) reapChildren() (reaped, noneLeft bool) {
 			return reaped, !g.isGroupAlive()
 		case pid == 0:
 			return reaped, false
-		case !status.Exited() && !status.Signaled(): // on BSD, Stopped is false for SIGSTOP
+		case !status.Exited() && !status.Signaled(): // suspended; on BSD, Stopped is false for SIGSTOP
 			g.handleSuspension(pid, status.StopSignal())
 			continue
 		case pid == g.pid:

@@ -41,7 +41,8 @@ func (g *guard) forwardSignal(s syscall.Signal) {
 	} else {
 		g.signalRest(list, s)
 	}
-	// A suspended process must resume to handle the signal, such as the SIGHUP of a closed terminal.
+	// A suspended process must resume to handle the signal. A process that waits for the terminal is
+	// resumed for every signal, such as the SIGHUP of a closed terminal, because nobody else resumes it.
 	if g.stoppedAt > 0 || isTerminationSignal(s) || g.terminalReported {
 		g.signalOwnGroup(unix.SIGCONT)
 		g.signalRest(list, unix.SIGCONT)

@@ -11,29 +11,34 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// handleSuspension prints a warning, once, if s has suspended process pid because it used /dev/tty,
-// as for a password. The shell neither sees nor resumes the program's own process group. The
-// warning goes to the terminal too, because stderr is redirected in that case.
+// handleSuspension reacts to a child process that the signal s has suspended.
+//
+// A program with its own process group is in the terminal's background. If it uses /dev/tty, as for
+// a password, the kernel suspends it with SIGTTIN or SIGTTOU. The shell does not know that group, so
+// it neither reports nor resumes the program. Other suspensions are left to whoever caused them.
 func (g *guard) handleSuspension(pid int, s syscall.Signal) {
 	if g.processGroup == 0 || s != unix.SIGTTIN && s != unix.SIGTTOU {
 		return
 	}
-	// A program that resets the terminal as it exits, such as git, needs SIGKILL. But a suspended orphan
-	// must not cut a running program's shutdown short.
+	// A program that resets the terminal as it exits, such as git, is suspended again after Ctrl-C, and
+	// needs SIGKILL. But a suspended orphan must not cut a running program's shutdown short.
 	if g.endRequested && (pid == g.pid || g.programExited) {
 		g.stopProgram()
 	}
-	if g.terminalReported {
-		return
+	if !g.terminalReported {
+		g.terminalReported = true
+		go warnOfTerminalUse(filepath.Base(g.programName))
 	}
-	g.terminalReported = true
-	text := filepath.Base(g.programName) + " is suspended, because it tried to use the terminal; " +
+}
+
+// warnOfTerminalUse says why a program is suspended. It writes to the terminal too, because stderr is
+// redirected. Like printError, it can block.
+func warnOfTerminalUse(program string) {
+	text := program + " is suspended, because it tried to use the terminal; " +
 		"that works only if chubby's standard input, output or error is the terminal"
-	go func() {
-		printError(0, "%s", text)
-		if terminal, err := os.OpenFile("/dev/tty", os.O_WRONLY, 0); err == nil {
-			defer terminal.Close()
-			fmt.Fprintln(terminal, "chubby:", text)
-		}
-	}()
+	printError(0, "%s", text)
+	if terminal, err := os.OpenFile("/dev/tty", os.O_WRONLY, 0); err == nil {
+		defer terminal.Close()
+		fmt.Fprintln(terminal, "chubby:", text)
+	}
 }
