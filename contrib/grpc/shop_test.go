@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
@@ -36,6 +37,8 @@ type shop struct {
 	wrap   func(net.Listener) net.Listener             // wraps the listener of each server, unless it is nil
 
 	wrapDialled func(net.Conn) net.Conn // wraps each connection of a client, unless it is nil
+	// credentials are those of each client. The default is no TLS.
+	credentials credentials.TransportCredentials
 
 	orders atomic.Int32 // the unary calls that were executed
 	dials  atomic.Int32 // the connections that clients have tried to open
@@ -45,7 +48,7 @@ func inShop(t *testing.T, f func(t *testing.T, s *shop)) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3, func(o *chubby.Options) { o.HeartbeatTimeout, o.SessionLease = time.Second, 6*time.Second })
 		cell.Leader()
-		f(t, &shop{t: t, cell: cell})
+		f(t, &shop{t: t, cell: cell, credentials: insecure.NewCredentials()})
 	})
 }
 
@@ -126,7 +129,7 @@ func (s *shop) start(i int) *shopServer {
 // dial connects to target from the machine of node 2.
 func (s *shop) dial(target string, options ...grpc.DialOption) *grpc.ClientConn {
 	dial := s.cell.Transport(2).DialContext
-	conn, err := grpc.NewClient(target, append(options, grpc.WithTransportCredentials(insecure.NewCredentials()),
+	conn, err := grpc.NewClient(target, append(options, grpc.WithTransportCredentials(s.credentials),
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 			s.dials.Add(1)
 			conn, err := dial(ctx, "tcp", addr)
@@ -154,9 +157,11 @@ func (s *shop) call(conn *grpc.ClientConn, method string) *status.Status {
 	return status.Convert(conn.Invoke(ctx, "/shop/"+method, new(message), new(message), grpc.WaitForReady(true)))
 }
 
-// read opens a stream, and returns its status when it has ended.
+// read opens a stream, and returns its status when it has ended. Its deadline is ten minutes.
 func (s *shop) read(conn *grpc.ClientConn, method string) *status.Status {
-	stream, err := conn.NewStream(s.t.Context(), &grpc.StreamDesc{ServerStreams: true}, "/shop/"+method)
+	ctx, cancel := context.WithTimeout(s.t.Context(), 10*time.Minute)
+	defer cancel()
+	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/shop/"+method)
 	for err == nil {
 		err = stream.RecvMsg(new(message))
 	}
