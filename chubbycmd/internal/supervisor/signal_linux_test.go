@@ -81,3 +81,16 @@ func TestSuspendedWorkerIsResumedForSIGTERM(t *testing.T) {
 	j.Stop()
 	want(t, j.lines, "asked")
 }
+
+// A suspended program has not exited, so even a guard that leaves children behind waits for it.
+func TestSuspendedProgramHasNotExited(t *testing.T) {
+	j := startJob(t, Options{Leave: true, KillAfter: time.Hour}, `
+		(until grep -q '^State:.T' /proc/$PROGRAM/status; do sleep 0.01; done; echo suspended; read line <&8; kill -CONT $PROGRAM) &
+		kill -STOP $$; exit 7`)
+	want(t, j.lines, "suspended")
+	fmt.Fprintln(j.input, "resume")
+	wantEnd(t, j.lines)
+	if code, err := j.Wait(); code != 7 || err != nil {
+		t.Errorf("got exit code %d and %v, want 7", code, err)
+	}
+}
