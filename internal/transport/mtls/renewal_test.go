@@ -386,3 +386,54 @@ func TestMemberWithLargeFilesWarnsOfRemovedCA(t *testing.T) {
 		f.wantLogged(unverifiedMessage)
 	})
 }
+
+// A member counts the length that TLS sends before each name of a CA, so the limit also holds for a
+// file with very many short names.
+func TestSizeCheckCountsLengthOfEachName(t *testing.T) {
+	cas := x509.NewCertPool()
+	names := 0
+	for i := range 100 {
+		ca := newBulkyCA(t, 1+i).Cert
+		cas.AddCert(ca)
+		names += 2 + len(ca.RawSubject)
+	}
+	member := memberFiles{sendsNames: true}
+	for excess, want := range []error{nil, fault.ErrTooLarge} {
+		cert := &tls.Certificate{Certificate: [][]byte{make([]byte, maxCredentialBytes-names-2+excess)}}
+		if err := member.checkSize(cert, cas); !errors.Is(err, want) {
+			t.Errorf("%d bytes above the limit: got %v, want %v", excess, err, want)
+		}
+	}
+}
+
+// A member with ClientCAs of its own does not send the names in its CA file, so that file may be large.
+func TestMemberWithOwnClientCAsTakesLargeCAFile(t *testing.T) {
+	ca := testca.New(t)
+	own := ca.Issue(t, "n0")
+	f := newRenewalFiles(t, "n0", ca, own)
+	f.trust(ca, newBulkyCA(t, maxHandshakeBytes))
+	conf, err := credential.TLS(f.cert, f.cert, f.ca, func(err error) { t.Error(err) })
+	if err != nil {
+		t.Fatal(err)
+	}
+	conf.ClientCAs = own.RootCAs
+	if f.security, err = New(conf, Secrets{}, "n0", slog.New(slog.NewTextHandler(&f.log, nil))); err != nil {
+		t.Fatal(err)
+	}
+	if err := f.accept(asPeer(t, ca.Issue(t, "client"))); err != nil || f.log.Len() > 0 {
+		t.Errorf("got %v and the log %q, want a handshake without a warning", err, &f.log)
+	}
+}
+
+// A member whose files count as too large, but may still work, takes a valid renewal. Its certificate
+// would otherwise expire.
+func TestMemberWithLargeFilesTakesValidRenewal(t *testing.T) {
+	ca := testca.New(t)
+	first, renewed := ca.Issue(t, "n0"), ca.Issue(t, "n0")
+	f := newRenewalFiles(t, "n0", ca, first)
+	f.trust(ca, newBulkyCA(t, maxCredentialBytes))
+	f.start("n0")
+	f.wantPresented(first)
+	f.renew(renewed)
+	f.wantPresented(renewed)
+}
