@@ -51,7 +51,7 @@ func (l *Leadership) StepDown(cause error) {
 	}
 	core := l.lock.core
 	if core.Retire(&steppedDown{cause}) {
-		l.lock.session.client.logLeadershipEnd(fmt.Sprint(cause), core)
+		l.lock.session.client.logNoLongerLeading(fmt.Sprint(cause), core)
 	}
 	if work := l.work.Load(); work != nil {
 		_ = (*work).Err() // ends it now, with the contexts that are derived from it

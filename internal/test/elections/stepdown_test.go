@@ -128,6 +128,9 @@ func TestStepDownKeepsLockUntilFunctionReturns(t *testing.T) {
 				strings.Contains(lines[0], "returned: other") != (fmt.Sprint(result) == "other") {
 				t.Errorf("the log has %q", log.with("step"))
 			}
+			if lines := log.with(`msg="no longer leading"`); len(lines) != 1 {
+				t.Errorf("the end of one leadership is logged as %q", lines)
+			}
 			second.StepDown(errWriteTimedOut) // a remote client
 			second.result <- result
 			third := p.next(second)

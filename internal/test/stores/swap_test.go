@@ -125,7 +125,7 @@ func s3Register(client *s3.Client, key string) register[*string] {
 	return register[*string]{
 		func(ctx context.Context) ([]byte, *string, error) {
 			out, err := client.GetObject(ctx, &s3.GetObjectInput{Bucket: aws.String("jobs"), Key: &key})
-			if _, missing := errors.AsType[*types.NoSuchKey](err); missing {
+			if errors.As(err, new(*types.NoSuchKey)) {
 				return nil, nil, nil
 			} else if err != nil {
 				return nil, nil, err
