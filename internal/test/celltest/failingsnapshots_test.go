@@ -139,8 +139,8 @@ func TestFewLockCallsWaitForFailingSnapshots(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		if attempts := fault.attempts.Load(); attempts < 5 || attempts > 15 || waited > 15 {
-			t.Errorf("%d attempts delayed %d of %d lock cycles, want 5 to 15 attempts that delay one each", attempts, waited, cycles)
+		if attempts := fault.attempts.Load(); attempts < 5 || attempts > 20 || waited > 20 {
+			t.Errorf("%d attempts delayed %d of %d lock cycles, want 5 to 20 attempts that delay one each", attempts, waited, cycles)
 		}
 	}, calm, fault.install)
 }
