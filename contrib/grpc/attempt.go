@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/stats"
 
 	"github.com/chubbygo/chubby/internal/frontend/serving"
@@ -39,6 +40,13 @@ func (c *trackedCall) recordLeader(ctx context.Context) {
 	}
 }
 
+// hasMissedChange reports whether an attempt that was just sent has been held up for a whole change
+// of the leader, as by another stats.Handler. It has then found the next leader's connection ready.
+func (c *trackedCall) hasMissedChange() bool {
+	l := c.leader.Load()
+	return (l == nil || l.Replaced.Err() != nil) && c.conn.GetState() == connectivity.Ready
+}
+
 // attemptHandler is a stats.Handler, because gRPC has no other way to say when a call is sent.
 type attemptHandler struct{}
 
@@ -53,6 +61,9 @@ func (attemptHandler) HandleRPC(ctx context.Context, event stats.RPCStats) {
 	case *stats.DelayedPickComplete: // the attempt has waited for a connection, maybe to a later leader
 		c.recordLeader(ctx)
 	case *stats.OutHeader:
+		if c.hasMissedChange() {
+			c.recordLeader(ctx)
+		}
 		c.watchAttempt(ctx, event.RemoteAddr)
 	case *stats.End:
 		if c.endAttempt != nil {

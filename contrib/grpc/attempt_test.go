@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/balancer/pickfirst"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/stats"
 	"google.golang.org/grpc/status"
 
 	chubbygrpc "github.com/chubbygo/chubby/contrib/grpc"
@@ -189,6 +190,41 @@ func TestStreamWithSlowCredentialsBelongsToNextLeader(t *testing.T) {
 		s.after(time.Second, former.resign)
 		stream, err := s.dialLeader(grpc.WithPerRPCCredentials(slowToken{})).
 			NewStream(t.Context(), &grpc.StreamDesc{ClientStreams: true}, "/shop/Upload")
+		if err == nil {
+			err = stream.SendMsg(new(message))
+		}
+		if err == nil {
+			err = stream.RecvMsg(new(message))
+		}
+		s.wantCode("the upload", status.Convert(err), codes.OK)
+	})
+}
+
+// slowBeginning is a stats.Handler that holds each attempt up for 3 s before gRPC chooses its connection.
+type slowBeginning struct{}
+
+func (slowBeginning) HandleRPC(_ context.Context, event stats.RPCStats) {
+	if _, ok := event.(*stats.Begin); ok {
+		time.Sleep(3 * time.Second)
+	}
+}
+
+func (slowBeginning) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context   { return ctx }
+func (slowBeginning) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }
+func (slowBeginning) HandleConn(context.Context, stats.ConnStats)                       {}
+
+// A stream that another stats handler holds up during a change of the leader belongs to the next leader.
+func TestHeldUpStreamBelongsToNextLeader(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		s.feed = respondAfter(10 * time.Second)
+		former := s.start(0)
+		s.start(1)
+		options := append(chubbygrpc.ToLeader(s.cell.Node(2).Client), grpc.WithStatsHandler(slowBeginning{}))
+		conn := s.dial("chubby-leader://"+orders, options...)
+		s.wantCode("the first call", s.call(conn, "Order"), codes.OK)
+		s.after(time.Second, former.resign)
+		s.after(2*time.Second, conn.Connect)
+		stream, err := conn.NewStream(t.Context(), &grpc.StreamDesc{ClientStreams: true}, "/shop/Upload")
 		if err == nil {
 			err = stream.SendMsg(new(message))
 		}

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	"github.com/chubbygo/chubby"
@@ -64,7 +65,7 @@ func TestStepDownKeepsCauseFromClients(t *testing.T) {
 // Whenever StepDown is called, no call begins under its token afterwards, and no row is written twice.
 func TestStepDownAtEveryMoment(t *testing.T) {
 	stepdowns.Play(t, stepdowns.Style{Run: func(ctx context.Context, r *stepdowns.Replica) {
-		s := &shop{t: r.T(), cell: r.Cell, order: func(ctx context.Context, _ int) error {
+		s := &shop{t: r.T(), cell: r.Cell, credentials: insecure.NewCredentials(), order: func(ctx context.Context, _ int) error {
 			r.Serve(ctx, chubbygrpc.Leadership(ctx))
 			return context.Cause(ctx)
 		}}

@@ -16,8 +16,9 @@ import (
 // A program with its own process group is in the terminal's background. If it uses /dev/tty, as for
 // a password, the kernel suspends it with SIGTTIN or SIGTTOU. The shell does not know that group, so
 // it neither reports nor resumes the program. Other suspensions are left to whoever caused them.
+// Without a terminal, those signals come from kill, as for a server that uses them as commands.
 func (g *guard) handleSuspension(pid int, s syscall.Signal) {
-	if g.processGroup == 0 || s != unix.SIGTTIN && s != unix.SIGTTOU {
+	if g.processGroup == 0 || !g.hasTerminal || s != unix.SIGTTIN && s != unix.SIGTTOU {
 		return
 	}
 	// A program that resets the terminal as it exits, such as git, is suspended again after Ctrl-C, and
@@ -29,6 +30,14 @@ func (g *guard) handleSuspension(pid int, s syscall.Signal) {
 		g.terminalReported = true
 		go warnOfTerminalUse(filepath.Base(g.programName))
 	}
+}
+
+func hasControllingTerminal() bool {
+	terminal, err := os.OpenFile("/dev/tty", os.O_WRONLY|unix.O_NONBLOCK, 0)
+	if err == nil {
+		_ = terminal.Close() // nothing was written
+	}
+	return err == nil
 }
 
 // warnOfTerminalUse says why a program is suspended. It writes to the terminal too, because stderr is
