@@ -42,6 +42,8 @@ func (c *trackedCall) recordLeader(ctx context.Context) {
 
 // hasMissedChange reports whether an attempt that was just sent has been held up for a whole change
 // of the leader, as by another stats.Handler. It has then found the next leader's connection ready.
+// An earlier handler that holds up OutHeader looks the same, so only its deadline ends such a call to
+// a frozen leader.
 func (c *trackedCall) hasMissedChange() bool {
 	l := c.leader.Load()
 	return (l == nil || l.Replaced.Err() != nil) && c.conn.GetState() == connectivity.Ready
