@@ -20,7 +20,7 @@ import (
 )
 
 // parentEnv makes this test program the whole show, on the ports it holds.
-const parentEnv = "CHUBBY_EXAMPLE_PARENT"
+const parentEnv = "EXAMPLE_PARENT"
 
 // TestMain lets the test program play the node processes, as the real one does. In its working directory a node process
 // has a file for as long as it runs.

@@ -17,7 +17,7 @@ import (
 
 const (
 	// nodeEnv tells a process that it is a node, and which configuration is its.
-	nodeEnv = "CHUBBY_EXAMPLE_NODE"
+	nodeEnv = "EXAMPLE_NODE"
 	// stopTime is how long a node process may take to close.
 	stopTime = 10 * time.Second
 )

@@ -28,7 +28,7 @@ import (
 
 const (
 	path        = "/services/web"
-	instanceEnv = "CHUBBY_EXAMPLE_INSTANCE" // "id address member,member,...": makes this program an instance
+	instanceEnv = "EXAMPLE_INSTANCE" // "id address member,member,...": makes this program an instance
 	lease       = time.Second               // of an instance: how long it is seen after a crash. The default is 12 s.
 )
 

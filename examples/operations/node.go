@@ -18,7 +18,7 @@ import (
 )
 
 // nodeEnv tells a process that it is a machine with a node.
-const nodeEnv = "CHUBBY_OPERATIONS_NODE"
+const nodeEnv = "EXAMPLE_NODE"
 
 // request is a line to a machine, reply is its answer.
 type request struct {

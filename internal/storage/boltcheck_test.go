@@ -16,7 +16,7 @@ import (
 
 // A node can still open its data directory after a failed fsync, a restart and then a power cut.
 func TestDataSurvivesPowerCutAfterFailedFsync(t *testing.T) {
-	const name = "CHUBBY_FAILED_SYNC"
+	const name = "CHUBBYTEST_FAILED_SYNC"
 	if dir := os.Getenv(name); dir != "" {
 		p := &place{Config: Config{Dir: filepath.Join(dir, "a"), ID: "n1", Cell: "c"}}
 		snapshot(t, p.open(t), 30, 1, blob(3, 3*testChunk))

@@ -57,7 +57,7 @@ func openWithRefusedCalls(t *testing.T, cases []refusedCall) {
 	config := func(root string, i int) Config {
 		return Config{Dir: filepath.Join(root, fmt.Sprint(i)), ID: "n1", Cell: "c"}
 	}
-	const variable = "CHUBBY_REFUSED_CALLS"
+	const variable = "CHUBBYTEST_REFUSED_CALLS"
 	if root := os.Getenv(variable); root != "" { // this is the traced child process
 		for i, c := range cases {
 			if _, err := Open(config(root, i)); !c.expects(err) {

@@ -33,7 +33,7 @@ func TestOpenToleratesOnlyParentsThatCannotBeSynced(t *testing.T) {
 		{"parent/data", syscall.ENOTSUP, false, false},
 		{"parent/data/" + LogFileName, syscall.EROFS, true, false},
 	}
-	const variable = "CHUBBY_PARENT_SYNCS"
+	const variable = "CHUBBYTEST_PARENT_SYNCS"
 	if root := os.Getenv(variable); root != "" { // this is the traced child process
 		for i, c := range cases {
 			_, err := Open(Config{Dir: filepath.Join(root, fmt.Sprint(i), "parent", "data"), ID: "n1", Cell: "c"})

@@ -239,7 +239,7 @@ func TestCompletedSnapshotsSurvivePowerCuts(t *testing.T) {
 	}
 	// The test traces a child process that writes snapshots, and simulates a power cut after each
 	// sync and rename.
-	const name = "CHUBBY_SNAPSHOTS"
+	const name = "CHUBBYTEST_SNAPSHOTS"
 	if dir := os.Getenv(name); dir != "" {
 		s := (&place{Config: Config{Dir: filepath.Join(dir, "a"), ID: "n1", Cell: "c"}}).founded(t)
 		for index := uint64(1); index <= 4; index++ {

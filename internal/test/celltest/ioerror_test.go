@@ -28,7 +28,7 @@ const lifeFile = "life"
 
 // ioErrorDir is where the environment says that this process is the one whose calls fail, and
 // ioErrorWant the error.
-const ioErrorDir, ioErrorWant = "CHUBBY_IOERROR", "CHUBBY_IOERROR_WANT"
+const ioErrorDir, ioErrorWant = "CHUBBYTEST_IOERROR", "CHUBBYTEST_IOERROR_WANT"
 
 // ioFault is a way in which the calls of a process on its files fail.
 type ioFault struct {
