@@ -9,10 +9,11 @@ import (
 	"os/signal"
 	"path/filepath"
 	"runtime"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/chubbygo/chubby/internal/test/shellenv"
 )
 
 // TestMain lets tests start this test binary as a subprocess that acts as the chubby command-line
@@ -29,12 +30,7 @@ func TestMain(m *testing.M) {
 		heartbeat()
 	}
 
-	// Hide the user's own settings here, because a parallel test cannot change the environment.
-	for _, v := range os.Environ() {
-		if name, _, _ := strings.Cut(v, "="); strings.HasPrefix(name, variablePrefix) {
-			os.Unsetenv(name)
-		}
-	}
+	shellenv.Hide()
 	home, err := os.MkdirTemp("", "chubbycmd")
 	if err != nil {
 		panic(err)
