@@ -2,8 +2,11 @@
 
 // Memory measures the memory of replicas whose cell is full. It prints the figures of bench/README.md.
 //
-//	go run ./bench/memory            # pods of 128 MiB; -pod 512 and -pod 2048 select the other sizes
-//	go run ./bench/memory -growth    # 10,000 and 100,000 keys, without GOMEMLIMIT
+//	go run ./bench/memory
+//	go run ./bench/memory -growth
+//
+// The first command measures pods of 128 MiB; -pod 512 and -pod 2048 select the other sizes. The second
+// measures 10,000 and 100,000 keys, without GOMEMLIMIT.
 //
 // Each run starts three processes, and writes until the cell returns ErrNoSpace. It then rewrites all
 // keys, and does so again while a follower is frozen, until that follower needs a snapshot that
