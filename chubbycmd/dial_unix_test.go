@@ -106,3 +106,24 @@ func TestBackupGivesUpIfQuorumIsLostAfterDial(t *testing.T) {
 		t.Errorf("got %v (%v), want ErrNoQuorum", err, ctx.Err())
 	}
 }
+
+// evict gives up, and says that nothing has changed, if the quorum is lost just after the dial.
+func TestEvictGivesUpIfQuorumIsLostAfterDial(t *testing.T) {
+	t.Parallel()
+	o := operate(t, 2, true, listenAnywhere)
+	c := newInvocation(t, "evict", "/job", "--cell", "orders", "--addrs", o.addrs[0], "--timeout", "1m")
+	c.command.run = func(ctx context.Context, c *invocation) error {
+		client, err := c.dialQuorum(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		o.loseQuorum()
+		c.cellFlags["timeout"] = "100ms"
+		return c.evictHolders(ctx, client, false)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if err := c.runCommand(ctx); err == nil || exitCode(err) != exitUnavailable || ctx.Err() != nil {
+		t.Errorf("got %v (%v), want exit code %d", err, ctx.Err(), exitUnavailable)
+	}
+}
