@@ -1,0 +1,74 @@
+package chubbyhttp
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby"
+)
+
+// setWriteTimeout must run before the server's first request.
+func (s *pipedServer) setWriteTimeout(d time.Duration) {
+	synctest.Wait() // Serve has read its settings
+	s.http.WriteTimeout = d
+}
+
+// A POST whose leader freezes gets its 502 whatever WriteTimeout is, because curl would otherwise repeat it.
+func TestFrozenLeaderGives502AfterWriteTimeout(t *testing.T) {
+	for _, c := range []struct{ writeTimeout, failover time.Duration }{
+		{30 * time.Second, 15 * time.Second},
+		{30 * time.Second, 2 * time.Minute},
+		{0, 15 * time.Second},
+	} {
+		t.Run(fmt.Sprint(c.writeTimeout, ",", c.failover), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := site{next: func(_ http.ResponseWriter, r *http.Request) {
+					io.Copy(io.Discard, r.Body)
+					time.Sleep(c.failover)
+					Leadership(r.Context()).StepDown(chubby.ErrStepDown)
+					<-t.Context().Done()
+				}}.startPiped(t, openNode(t).Client, "1/1")
+				p.standby.setWriteTimeout(c.writeTimeout)
+				wantPrefix(t, summarize(p.send("POST", "standby", strings.NewReader("order"))), "502 "+textUncertain)
+			})
+		})
+	}
+}
+
+// detachedWriter keeps a late handler's response from the client, as timeout middleware does.
+type detachedWriter struct {
+	http.ResponseWriter
+	original http.ResponseWriter
+}
+
+func (w detachedWriter) Unwrap() http.ResponseWriter { return w.original }
+
+// A request that fails after timeout middleware has responded and returned causes no panic.
+func TestFailureAfterMiddlewareHasReturnedDoesNotPanic(t *testing.T) {
+	withBothVersions(t, func(t *testing.T, version int) {
+		late, panicked := httptest.NewRecorder(), make(chan any, 1)
+		p := site{next: echoBody, around: func(h http.Handler) http.Handler {
+			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				detached := r.Clone(context.WithoutCancel(r.Context()))
+				go func() {
+					defer func() { panicked <- recover() }()
+					h.ServeHTTP(detachedWriter{late, w}, detached)
+				}()
+				w.WriteHeader(http.StatusGatewayTimeout)
+			})
+		}}.startPiped(t, openNode(t).Client, fmt.Sprint(version, "/1"))
+		p.leader.leadership.Resign(t.Context())
+		p.standby.setWriteTimeout(time.Minute)
+		wantPrefix(t, summarize(p.send("GET", "standby", nil)), "504")
+		if got := <-panicked; got != nil || late.Code != http.StatusServiceUnavailable {
+			t.Errorf("got the panic %v and the status %d, want only 503", got, late.Code)
+		}
+	})
+}
