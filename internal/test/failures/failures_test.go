@@ -63,6 +63,7 @@ type failure struct {
 	disks    outcome
 	diskless outcome // the zero value means the same as disks
 
+	options   []func(*chubby.Options)
 	onlyDisks bool
 	harmless  bool // the service recovers without an operator
 }
@@ -178,6 +179,16 @@ var failures = []failure{
 		},
 	},
 	{
+		name: "every snapshot for a voter fails", onlyDisks: true,
+		options: []func(*chubby.Options){withShortLog},
+		cause:   (*monitored).failSnapshots,
+		disks: outcome{
+			state: health.Degraded, says: "gets heartbeats but no log entries",
+			metrics: map[string]bound{"member_stalled": is(1), "failures_tolerated": is(0), "election_leading": is(1)},
+			alerts:  "MemberStalled NoFailureTolerated",
+		},
+	},
+	{
 		name: "disk is slow", onlyDisks: true,
 		cause: func(s *monitored) { s.Cell.SlowDisk(s.raftFollower(), 1200*time.Millisecond) },
 		disks: outcome{
@@ -239,7 +250,7 @@ func (f failure) run(t *testing.T, disks bool, want outcome) {
 	t.Parallel()
 	var recorded *recording
 	synctest.Test(t, func(t *testing.T) {
-		s := startService(t, disks)
+		s := startService(t, disks, f.options...)
 		f.cause(s)
 		s.pass(90 * time.Second)
 

@@ -30,15 +30,21 @@ type monitored struct {
 	hangs atomic.Bool   // a leader's function does not return when its context is cancelled
 	fails chan struct{} // closing it makes every leader step down after 2 s
 
+	withoutInodes atomic.Value // the ID of the node that cannot write snapshots
+
 	recording
 }
 
-func startService(t *testing.T, disks bool) *monitored {
+func startService(t *testing.T, disks bool, changes ...func(*chubby.Options)) *monitored {
 	s := &monitored{disks: disks, fails: make(chan struct{})}
 	s.Service = s.startCell(t, 3, func(o *chubby.Options) {
 		o.ReleaseOnCrash = true
 		if !disks {
 			o.Expect = 3
+		}
+		s.injectSnapshotErrors(o)
+		for _, change := range changes {
+			change(o)
 		}
 	})
 	time.Sleep(10 * time.Second) // a candidate counts as new, and comes last, for its first 5 s
