@@ -72,3 +72,14 @@ func TestFailureAfterMiddlewareHasReturnedDoesNotPanic(t *testing.T) {
 		}
 	})
 }
+
+// A request that comes from no http.Server, as in a program's unit test, gets its 503 too.
+func TestFailureWithoutServerGives503(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := ToLeader(openNode(t).Client, orders, http.NotFoundHandler())
+		defer h.Close()
+		w := httptest.NewRecorder()
+		h.ServeHTTP(w, httptest.NewRequest("GET", "/", nil))
+		wantPrefix(t, summarize(w.Result(), nil), "503")
+	})
+}
