@@ -28,10 +28,12 @@ func newCellWithOperator(t *testing.T) (d *distantCell, actAs func(client string
 func TestHintAfterRefusalShowsListsOfRefusedPath(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newCellWithApps(t)
-		d.expect("acl -r /service --write apps", exitDone)
-		out := d.expect("set /service/config 2", exitNotPermitted, "run: ")
-		_, suggested, _ := strings.Cut(out[strings.LastIndex(out, "run: "):], " acl ")
-		d.expect("acl "+suggested, exitDone, "apps")
+		d.expect("acl /service/config --write apps", exitDone)
+		for _, line := range []string{"set /service/config 2", "rm -r /service"} {
+			out := d.expect(line, exitNotPermitted, "run: ")
+			_, suggested, _ := strings.Cut(out[strings.LastIndex(out, "run: "):], " acl ")
+			d.expect("acl "+suggested, exitDone, "apps")
+		}
 	})
 }
 
@@ -44,7 +46,7 @@ func TestRefusalHasNoHintWhereListsDoNotHelp(t *testing.T) {
 			d.expect(line, exitDone)
 		}
 		actAs("bob")
-		for _, line := range []string{"evict --session 1", "acl /service/config"} {
+		for _, line := range []string{"evict --session 1", "acl /service/config", "get /service/config", "ls /service"} {
 			if out := d.expect(line, exitNotPermitted); strings.Contains(out, "run: ") {
 				t.Errorf("chubby %s: %s", line, out)
 			}
