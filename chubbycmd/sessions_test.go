@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/poorlink"
 	"github.com/chubbygo/chubby/recipes"
 )
 
@@ -164,4 +165,24 @@ func TestStatNamesNoSessionForKeyOfHandles(t *testing.T) {
 		d.expect("stat /file", exitDone, "goes with its last handle\n")
 		d.expect("stat /dir", exitDone, "goes with its last handle, once it is empty\n")
 	})
+}
+
+// A dry run of evict obeys --timeout, wherever the member stops responding after the dial.
+func TestEvictDryRunObeysTimeout(t *testing.T) {
+	for _, target := range []string{"/job", "--session 1"} {
+		for cut := 50 * time.Millisecond; cut < 1500*time.Millisecond; cut += 100 * time.Millisecond {
+			synctest.Test(t, func(t *testing.T) {
+				d := newDistantCell(t, 100*time.Millisecond, time.Second)
+				if _, err := d.node.Lock(t.Context(), "/job"); err != nil {
+					t.Fatal(err)
+				}
+				time.AfterFunc(cut, func() { d.net.SetLink("a", poorlink.Link{Down: true}) })
+				time.AfterFunc(30*time.Second, func() { d.net.SetLink("a", poorlink.Link{}) })
+				began := time.Now()
+				if _, out := d.call("evict --dry-run --timeout 5s "+target, nil); time.Since(began) > 15*time.Second {
+					t.Errorf("with a cut after %v, evict %s takes %v: %s", cut, target, time.Since(began), out)
+				}
+			})
+		}
+	}
 }
