@@ -1,6 +1,8 @@
 package celltest
 
 import (
+	"context"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -85,4 +87,46 @@ func TestRestartEndsWaitOfLoneVoterWithoutRegister(t *testing.T) {
 		awaitReady(t, added)
 		mustSet(t, added, "/key", "")
 	}, asRejoiningPair, withoutLog)
+}
+
+// A replica that the witness has refused keeps its cell if the new Raft leader's write reaches the register
+// after that refusal.
+func TestLateWriteToRegisterDoesNotEndCell(t *testing.T) {
+	t.Parallel()
+	witnesses := map[string]*abandonedVote{"n0": {}, "n1": {}}
+	inPair(t, func(t *testing.T, p testPair) {
+		first, second, late := p.Node(p.lead), p.Node(p.other), witnesses[p.id(p.other)]
+		mustSet(t, first, "/key", "kept")
+		added := p.Node(p.leadFourVotersAlone(t))
+		var arrives atomic.Bool
+		p.store.setGate(func(_ context.Context, node string, _ bool) error {
+			if node == p.id(p.other) && late.deliver.Load() != nil && !arrives.Load() {
+				return errStoreUnreachable
+			}
+			return nil
+		})
+		late.hold.Store(true)
+		go func() { _ = first.TransferLeadership(t.Context(), p.id(p.other)) }() // The node crashes meanwhile.
+		pollStatus(t, second, func(s chubby.Status) bool { return s.Role == chubby.RoleLeader })
+		time.Sleep(30 * time.Millisecond)
+		p.Crash(p.lead)
+		p.Heal()
+		time.Sleep(5 * time.Second) // The witness refuses the added replica, and names the crashed one.
+		p.Partition([]int{p.other})
+		time.Sleep(2 * time.Second)
+		arrives.Store(true)
+		(*late.deliver.Swap(nil))()
+		if !late.landed.Load() {
+			t.Fatal("the late write has not reached the register")
+		}
+		p.Restart(p.lead)
+		time.Sleep(45 * time.Second)
+		p.Heal()
+		awaitReady(t, added)
+		wantGet(t, added, "/key", "kept")
+	}, asRejoiningPair, withoutLog, func(o *chubby.Options) {
+		if w := witnesses[o.ID]; w != nil && w.Witness == nil {
+			w.Witness, o.Witness = o.Witness, w
+		}
+	})
 }
