@@ -29,7 +29,7 @@ import (
 const (
 	path        = "/services/web"
 	instanceEnv = "EXAMPLE_INSTANCE" // "id address member,member,...": makes this program an instance
-	lease       = time.Second               // of an instance: how long it is seen after a crash. The default is 12 s.
+	lease       = time.Second        // of an instance: how long it is seen after a crash. The default is 12 s.
 )
 
 func main() {
