@@ -54,3 +54,11 @@ func TestBubbleEndsAfterRefusedUpload(t *testing.T) {
 		}
 	})
 }
+
+// Without a refused upload, the end of a cell lets no time pass in which a leftover timer could fire.
+func TestEndOfCellFiresNoLeftoverTimer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		chubbytest.NewCell(t, 1).Listen(0, 80)
+		time.AfterFunc(800*time.Millisecond, func() { t.Error("the timer has fired") })
+	})
+}

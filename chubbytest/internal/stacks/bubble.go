@@ -3,6 +3,7 @@ package stacks
 import (
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 )
 
@@ -28,9 +29,18 @@ type Hang struct {
 
 // FindHang examines a bubble that makes no progress. It returns the zero Hang if the runtime's text is
 // unknown.
-func (b Bubble) FindHang() Hang {
+func (b Bubble) FindHang() Hang { return b.parseHang(dumpGoroutines()) }
+
+// Calls reports whether a goroutine of the bubble is in function. It is false if the runtime's text is unknown.
+func (b Bubble) Calls(function string) bool {
+	return b != "" && slices.ContainsFunc(strings.Split(dumpGoroutines(), "\n\n"), func(record string) bool {
+		return Bubble(bubblePattern.FindString(record)) == b && strings.Contains(record, function)
+	})
+}
+
+func dumpGoroutines() string {
 	text := make([]byte, 16<<20)
-	return b.parseHang(string(text[:runtime.Stack(text, true)]))
+	return string(text[:runtime.Stack(text, true)])
 }
 
 func (b Bubble) parseHang(dump string) Hang {
