@@ -2,6 +2,7 @@ package celltest
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -129,4 +130,28 @@ func TestLateWriteToRegisterDoesNotEndCell(t *testing.T) {
 			w.Witness, o.Witness = o.Witness, w
 		}
 	})
+}
+
+// Two refused survivors that cannot reach each other give up their cell, even if one read of the register has failed.
+func TestRefusedSurvivorReadsRegisterAfterOutage(t *testing.T) {
+	t.Parallel()
+	inPair(t, func(t *testing.T, p testPair) {
+		added := p.leadFourVotersAlone(t)
+		survivors := []*chubby.Node{p.Node(p.other), p.Node(added)}
+		p.Crash(p.lead)
+		p.Heal()
+		p.Restart(p.lead)
+		time.Sleep(6 * time.Second) // The witness refuses a survivor.
+		p.Cut(p.other, added)
+		p.Cut(added, p.other)
+		time.Sleep(2 * time.Second)
+		p.store.change(func() { p.store.down = true })
+		time.Sleep(6 * time.Second)
+		p.store.change(func() { p.store.down = false })
+		time.Sleep(45 * time.Second)
+		if !slices.ContainsFunc(survivors, func(n *chubby.Node) bool { return n.Status().Rejoins > 0 }) {
+			t.Error("both survivors still wait")
+		}
+		p.Heal()
+	}, asRejoiningPair, withoutLog)
 }
