@@ -53,6 +53,18 @@ func newRig(t *testing.T, voters int, s setting) *rig {
 
 // measureFailover lets the Raft leader die in the middle of writes, and restarts it after the failover.
 func (r *rig) measureFailover(how death) failover {
+	for range 5 {
+		if f, ok := r.tryFailover(how); ok {
+			return f
+		}
+	}
+	r.t.Fatal("the Raft leader keeps changing without a death")
+	return failover{}
+}
+
+// tryFailover reports false if lost packets have moved the Raft leadership before the death. A follower
+// would then die, and no election would follow.
+func (r *rig) tryFailover(how death) (f failover, ok bool) {
 	time.Sleep(500 * time.Millisecond)
 	if r.roundTrip+4*r.flush > 45*time.Millisecond {
 		time.Sleep(4 * time.Second) // Votes this slow lengthen the timeouts for a while.
@@ -69,7 +81,13 @@ func (r *rig) measureFailover(how death) failover {
 	defer wg.Wait()
 	r.leaveWritesInFlight(&wg, r.Node(leader))
 	memberHeld, remoteHeld := memberLock.Context(), remoteLock.Context()
-	term := r.term(leader)
+	status := r.Node(leader).Status()
+	if status.Role != chubby.RoleLeader {
+		r.setFlushes(0)
+		_ = memberLock.Unlock(r.within(time.Minute))
+		return f, false
+	}
+	term := status.Term
 	if how == silent {
 		r.Partition([]int{leader})
 		r.CutClients(leader)
@@ -77,7 +95,6 @@ func (r *rig) measureFailover(how death) failover {
 	} else {
 		wg.Go(func() { r.Kill(leader) })
 	}
-	var f failover
 	for r.term(follower) == term { // A write counts only under the next Raft leader.
 		f.pause += r.timeWrite(follower)
 	}
@@ -92,7 +109,7 @@ func (r *rig) measureFailover(how death) failover {
 	if err := r.Node(leader).WaitReady(r.within(time.Minute)); err != nil {
 		r.t.Fatal(err)
 	}
-	return f
+	return f, true
 }
 
 // leaveWritesInFlight returns in the middle of a few writes, so that the followers' logs may differ.
