@@ -9,11 +9,22 @@ import (
 	"github.com/chubbygo/chubby"
 )
 
-// The tables of changing.md list every field of Options but Hooks exactly once, and nothing else.
+// readChangesSection returns the section of upgrading.md that says how to change each setting.
+func readChangesSection(t *testing.T) string {
+	t.Helper()
+	_, section, found := strings.Cut(read(t, "upgrading.md"), "\n## Changing a running cell\n")
+	if !found {
+		t.Fatal(`upgrading.md has no section "Changing a running cell"`)
+	}
+	section, _, _ = strings.Cut(section, "\n## ")
+	return section
+}
+
+// The tables of upgrading.md list every field of Options but Hooks exactly once, and nothing else.
 func TestEveryOptionIsInOneGroupOfChanges(t *testing.T) {
-	groups := strings.Split(read(t, "changing.md"), "\n## Settings that ")[1:]
+	groups := strings.Split(readChangesSection(t), "\n### Settings that ")[1:]
 	if len(groups) != 3 {
-		t.Fatalf("changing.md has %d groups, want 3", len(groups))
+		t.Fatalf("upgrading.md has %d groups, want 3", len(groups))
 	}
 	listed := make(map[string]int)
 	for _, column := range regexp.MustCompile("(?m)^\\| `[^|]*").FindAllString(strings.Join(groups, "\n"), -1) {
@@ -26,19 +37,19 @@ func TestEveryOptionIsInOneGroupOfChanges(t *testing.T) {
 			continue
 		}
 		if listed[field.Name] != 1 {
-			t.Errorf("changing.md lists Options.%s %d times, want once", field.Name, listed[field.Name])
+			t.Errorf("upgrading.md lists Options.%s %d times, want once", field.Name, listed[field.Name])
 		}
 		delete(listed, field.Name)
 	}
 	for name := range listed {
-		t.Errorf("changing.md lists %s, which is not an option", name)
+		t.Errorf("upgrading.md lists %s, which is not an option", name)
 	}
 }
 
-// The page stays short enough to be read before each change.
-func TestChangingPageIsShort(t *testing.T) {
+// The section stays short enough to be read before each change.
+func TestChangesSectionIsShort(t *testing.T) {
 	const budget = 800
-	if words := len(strings.Fields(read(t, "changing.md"))); words > budget {
-		t.Errorf("changing.md has %d words, want at most %d: move steps to the page about their subject", words, budget)
+	if words := len(strings.Fields(readChangesSection(t))); words > budget {
+		t.Errorf("the section has %d words, want at most %d: move steps to the page about their subject", words, budget)
 	}
 }
