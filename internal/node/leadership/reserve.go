@@ -101,7 +101,7 @@ func costInReserve(root *state.State, c *command.Command) (cost usage, ok bool) 
 	}
 	cost.bytes = int64(len(c.Data))
 	switch c.Kind {
-	case command.KindLock:
+	case command.KindLock, command.KindLockDefault:
 		return cost, root.Lock(path).Waiters < maxReserveCandidates
 	case command.KindSet:
 		old, _ := root.Get(c.Path)
@@ -120,5 +120,5 @@ func costInReserve(root *state.State, c *command.Command) (cost usage, ok bool) 
 func winsWithoutGrowth(root *state.State, c *command.Command) bool {
 	old, _ := root.Get(c.Path)
 	lock := root.Lock(c.Path)
-	return c.Kind == command.KindLock && len(lock.Holders) == 0 && !lock.Delayed && len(c.Data) <= len(old.Data)
+	return c.Kind.IsLock() && len(lock.Holders) == 0 && !lock.Delayed && len(c.Data) <= len(old.Data)
 }
