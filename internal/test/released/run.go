@@ -69,7 +69,7 @@ func runTests(dir string) error {
 	}
 	fmt.Println(passed, "released tests have passed")
 	if len(broken) > 0 {
-		return fmt.Errorf("the checkout breaks released tests. Mend it, or give the reason in exceptions.txt:\n%s",
+		return fmt.Errorf("the checkout breaks released tests. Fix the checkout, or list the break in edits.txt or exceptions.txt:\n%s",
 			strings.Join(broken, "\n"))
 	}
 	if passed == 0 {
