@@ -22,7 +22,7 @@ func LockRow(exec Exec, name string, s fence.Sequencer) error {
 	if isPgpool { // it would take an eviction for a failure of the primary, and start a failover
 		_, err = exec(format(lockSQL, name, s))
 	} else {
-		_, err = exec(TakeOverSQL(name, s))
+		_, err = exec(format(takeOverSQL, name, s))
 	}
 	return err
 }
