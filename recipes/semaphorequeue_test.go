@@ -101,8 +101,8 @@ func TestSemaphoreQueueServesFirstCallsTogether(t *testing.T) {
 	})
 }
 
-// Calls of older releases take permits only as the head of the queue, so later calls leave a permit for each of them.
-func TestSemaphoreQueueLeavesPermitsForOlderReleases(t *testing.T) {
+// A call leaves a permit for each call before it in the queue, however slow that call is.
+func TestSemaphoreQueueLeavesPermitsForEarlierCalls(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		const permits = 3
 		held := acquireAll(t, semaphore(t, cell.Node(0), permits), permits)

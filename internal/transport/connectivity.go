@@ -38,7 +38,7 @@ func (t *Transport) CheckDial(ctx context.Context, id raft.ServerID) error {
 }
 
 // CanConnect reports whether the member from can open a new connection to the member to. It asks for
-// a relay, which older releases understand too. So it also reports false if this node cannot dial.
+// a relay, so it also reports false if this node cannot dial.
 func (t *Transport) CanConnect(ctx context.Context, from, to raft.ServerID) bool {
 	conn, err := t.connectThrough(ctx, from, to)
 	if err == nil {

@@ -101,8 +101,8 @@ func TestDeadIdleStreamBreaks(t *testing.T) {
 	}
 }
 
-// A peer of an older release makes no offer to omit keepalives, so it gets several in each timeout.
-func TestOlderDiallerGetsAllKeepalives(t *testing.T) {
+// A peer that makes no offer to omit keepalives gets several in each timeout.
+func TestDiallerWithoutOfferGetsAllKeepalives(t *testing.T) {
 	withLeader(t, func(t *testing.T, _ *memnet.Net, a, b *raftNode) {
 		s, err := a.t.openStreamWith(t.Context(), a.t.dial, b.t.Addr(), wire.RPC, b.t.Server())
 		if err != nil {

@@ -21,8 +21,7 @@ import (
 // Entries and commit notices are not delayed.
 //
 // No quorum depends on a skipped heartbeat: the leader skips none to a voter of its latest
-// configuration, and reads and renewals have their own quorum checks. A leader of an older release
-// ignores the request, and a nonvoter of an older release makes none.
+// configuration, and reads and renewals have their own quorum checks.
 
 // IdleInterval returns the time between periodic messages that no failover depends on.
 func IdleInterval(heartbeat time.Duration) time.Duration { return min(5*heartbeat, time.Second) }

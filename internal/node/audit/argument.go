@@ -35,8 +35,7 @@ package audit
 //     be right.
 //   - If two of three members differ while the third is down, the cell has two faults at once and
 //     cannot tolerate them. It stops.
-//   - A member of an older release responds that it does not know the question, and is treated like
-//     an unreachable member. The leader waits for it only if hashes differ.
+//   - The leader waits for an unreachable member only if hashes differ.
 //
 // The hash costs 50 to 100 ns per command on each member (BenchmarkHash), of about 40 µs for a
 // write there. The comparison costs two small calls per second and member.

@@ -13,7 +13,7 @@ import (
 
 // A change to the number of entries in flight, or to a limit that counts on it, keeps them in step.
 func TestEntriesInFlightFitTheirBounds(t *testing.T) {
-	const releasedTrailingFloor = 20 // The next Raft leader may have an earlier release.
+	const releasedTrailingFloor = 20 // The next Raft leader may run the last release.
 	const otherEntries = 3           // a term's no-op, its barrier and a configuration or a new feature level
 	if kept := min(trailingFloor, releasedTrailingFloor, trailingMin); entriesInFlight+otherEntries >= kept {
 		t.Errorf("a deposed leader can have %d entries of its own, but only %d stay behind a snapshot",

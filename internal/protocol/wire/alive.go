@@ -2,7 +2,7 @@ package wire
 
 import "time"
 
-// Alive is what a frame of TypeAlive says in its id. Older releases send 0, and ignore the id.
+// Alive is what a frame of TypeAlive says in its id.
 type Alive struct {
 	// MayIdle offers to omit keepalives while the stream is idle.
 	MayIdle bool

@@ -10,7 +10,7 @@ const (
 	MemberTransfer                     // hand leadership of the cell to Server, or to the best candidate
 	MemberAnnounce                     // Server is at Addr: does it still belong to the cell?
 
-	// These travel as KindManage and KindManaged only, which the first release does not know.
+	// These travel as KindManage and KindManaged only.
 	MemberReplace    // put node ID, whose directory is empty, in the place of Server; with a vote if Vote
 	MemberEndSession // keep Session alive no longer, and tell when it has ended
 	MemberCheck      // node ID checks the state that it has
@@ -63,7 +63,7 @@ type MemberServer struct {
 
 const serverBytes = 26 // without the strings
 
-// short reports whether calls of kind k have the layout of the first release: no operation after
+// short reports whether calls of kind k have the short layout: no operation after
 // MemberAnnounce, no Session, and no Step in the response. KindManage and KindManaged have these.
 func (k Kind) short() bool { return k == KindMember || k == KindAsk }
 

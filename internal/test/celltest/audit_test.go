@@ -188,8 +188,8 @@ func TestAuditWithoutThird(t *testing.T) {
 	}
 }
 
-// A nonvoter is not asked for its opinion, but must have the voters' state all the same. A voter of
-// a release that does not know the question keeps nobody from going on.
+// A nonvoter is not asked for its opinion, but must have the voters' state all the same. A voter that
+// does not respond to the question stops nobody.
 func TestAuditOthers(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -198,20 +198,20 @@ func TestAuditOthers(t *testing.T) {
 		if err := cell.Node(i).WaitReady(within(t, time.Minute)); err != nil {
 			t.Fatal(err)
 		}
-		old := others(3, cell.Index(cell.Leader()))[0]
-		forgetMarks(cell.Node(old))
+		mute := others(3, cell.Index(cell.Leader()))[0]
+		forgetMarks(cell.Node(mute))
 		diverge(t, cell, i)
 		mark := nextMark(t, cell)
 		wantDiverged(t, cell, i, mark, cureJoin)
 		cell.Stop(i)
 		time.Sleep(time.Minute)
-		for _, i := range others(3, old) {
+		for _, i := range others(3, mute) {
 			if s := cell.Node(i).Status(); s.AgreedIndex < mark || s.Role == chubby.RoleStopped {
 				t.Errorf("%+v", s)
 			}
 		}
-		if s := cell.Node(old).Status(); s.AgreedIndex != 0 || s.Role == chubby.RoleStopped {
-			t.Errorf("of the old release: %+v", s)
+		if s := cell.Node(mute).Status(); s.AgreedIndex != 0 || s.Role == chubby.RoleStopped {
+			t.Errorf("the voter that does not respond: %+v", s)
 		}
 	}, calm)
 }
