@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"context"
 	"fmt"
 	"testing"
 
@@ -69,5 +70,13 @@ func LockCycle(b *testing.B, nodes []*chubby.Node) Op {
 			return err
 		}
 		return l.Unlock(b.Context())
+	}
+}
+
+// WithLock returns an Op that calls an empty function under a lock. Every caller has a lock of its own.
+func WithLock(b *testing.B, nodes []*chubby.Node) Op {
+	return func(caller, _ int) error {
+		path := fmt.Sprintf("/bench/lock%d", caller)
+		return nodes[caller%len(nodes)].WithLock(b.Context(), path, func(context.Context, *chubby.Lock) error { return nil })
 	}
 }
