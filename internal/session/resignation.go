@@ -1,9 +1,10 @@
 package session
 
 import (
+	"bytes"
 	"context"
-	"fmt"
 	"runtime"
+	"strconv"
 	"sync/atomic"
 )
 
@@ -34,9 +35,12 @@ func (r *Resignation) IsComplete() bool { return r.goroutine.Load() != 0 }
 func (r *Resignation) IsByCaller() bool { return r.IsComplete() && r.goroutine.Load() == goroutineID() }
 
 // goroutineID returns the number in the first line of the caller's stack trace. It returns 0 if Go
-// has changed that line, so that every handler counts as interrupted.
-func goroutineID() (id uint64) {
-	var trace [64]byte
-	_, _ = fmt.Sscanf(string(trace[:runtime.Stack(trace[:], false)]), "goroutine %d", &id)
+// has changed that line. Every handler then counts as interrupted, and a function that closes its own
+// session waits for workGrace.
+func goroutineID() uint64 {
+	var trace [32]byte
+	line := trace[:runtime.Stack(trace[:], false)]
+	number, _, _ := bytes.Cut(bytes.TrimPrefix(line, []byte("goroutine ")), []byte(" "))
+	id, _ := strconv.ParseUint(string(number), 10, 64)
 	return id
 }
