@@ -1,6 +1,10 @@
 package watch
 
-import "github.com/chubbygo/chubby/internal/state"
+import (
+	"hash/maphash"
+
+	"github.com/chubbygo/chubby/internal/state"
+)
 
 // history is a queue of recent events, stored by value and numbered in order. The oldest are
 // dropped first, and their memory is reused. So a reader must copy an event while it holds the
@@ -13,10 +17,26 @@ type history struct {
 
 const chunkEvents = 128
 
-type eventChunk [chunkEvents]state.Event
+type eventChunk struct {
+	events [chunkEvents]state.Event
+	paths  pathFilter // the paths of the events, and all directories above them
+}
+
+func (h *history) chunkOf(number uint64) *eventChunk {
+	return h.chunks[number/chunkEvents-h.first/chunkEvents]
+}
 
 func (h *history) at(number uint64) *state.Event {
-	return &h.chunks[number/chunkEvents-h.first/chunkEvents][number%chunkEvents]
+	return &h.chunkOf(number).events[number%chunkEvents]
+}
+
+// skipOtherPaths skips the chunks that have no event at or below path, from the event with this
+// number on. It returns the number at which to continue, which is at most last.
+func (h *history) skipOtherPaths(number, last uint64, path pathHash) uint64 {
+	for number < last && !h.chunkOf(number).paths.mayContain(path) {
+		number = min(number-number%chunkEvents+chunkEvents, last)
+	}
+	return number
 }
 
 // add appends a copy of e to the history and returns its number.
@@ -26,10 +46,12 @@ func (h *history) add(e *state.Event) uint64 {
 		if h.spare == nil {
 			h.spare = new(eventChunk)
 		}
+		h.spare.paths = pathFilter{}
 		h.chunks, h.spare = append(h.chunks, h.spare), nil
 	}
 	h.end++
 	*h.at(number) = *e
+	h.chunkOf(number).paths.addWithParents(e.Path)
 	return number
 }
 
@@ -45,6 +67,36 @@ func (h *history) dropOldest() {
 
 // clear forgets all events.
 func (h *history) clear() { *h = history{first: h.end, end: h.end} }
+
+// pathFilter is a Bloom filter of paths. A chunk with 128 different paths seems to contain one in
+// 250 of all other paths. Such a mistake costs only a scan of that chunk.
+type pathFilter [64]uint64
+
+// pathHash names the two bits that stand for a path in a pathFilter.
+type pathHash [2]uint16
+
+var pathSeed = maphash.MakeSeed()
+
+func hashPath(path string) pathHash {
+	const bits = 64 * uint64(len(pathFilter{}))
+	sum := maphash.String(pathSeed, path)
+	return pathHash{uint16(sum % bits), uint16(sum / bits % bits)}
+}
+
+func (f *pathFilter) addWithParents(path string) {
+	for ; ; path = Parent(path) {
+		for _, bit := range hashPath(path) {
+			f[bit/64] |= 1 << (bit % 64)
+		}
+		if path == "/" {
+			return
+		}
+	}
+}
+
+func (f *pathFilter) mayContain(path pathHash) bool {
+	return f[path[0]/64]&(1<<(path[0]%64)) != 0 && f[path[1]/64]&(1<<(path[1]%64)) != 0
+}
 
 // topicLog lists the history's numbers of the events that concern one topic. Positions in the log
 // count from the creation of the topic.

@@ -352,3 +352,41 @@ func TestLargeDeleteLagsOnlyItsOwnWatches(t *testing.T) {
 		}
 	}
 }
+
+// A watch that begins in the past skips the changes of other keys, and still finds all of its own.
+func TestResumedWatchSkipsChangesOfOtherKeys(t *testing.T) {
+	const last = 50_000
+	own := []uint64{2, chunkEvents, chunkEvents + 1, 20_000, last - 5*chunkEvents}
+	h := NewHub(0, HistoryBytes)
+	for revision := uint64(1); revision <= last; revision++ {
+		path := fmt.Sprint("/other/", revision)
+		if slices.Contains(own, revision) {
+			path = "/own/dir/key"
+		}
+		h.Publish(revision, []state.Event{{Kind: state.Modified, Path: path, Revision: revision}})
+	}
+	for _, key := range []Key{{"/own/dir/key", false}, {"/own/dir", false}, {"/own", true}} {
+		w, err := h.Register(key, 1, last, 10)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got []uint64
+		polls := 0 // each scans at most scanRevisionsMax revisions
+		for waits := false; !waits; polls++ {
+			_, changed, _, err := w.Poll()
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, e := range w.Found {
+				got = append(got, e.Revision)
+			}
+			waits = changed != nil && len(w.Found) == 0
+		}
+		if !slices.Equal(got, own) || w.Done != last {
+			t.Errorf("%+v: got the revisions %v, and is done up to %d; want %v and %d", key, got, w.Done, own, last)
+		}
+		if all := last / scanRevisionsMax; polls > all/5 {
+			t.Errorf("%+v: got %d polls, and scanning the whole history takes %d", key, polls, all)
+		}
+	}
+}
