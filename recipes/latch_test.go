@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -198,4 +199,36 @@ func ExampleCountDownLatch() {
 	fmt.Println(imported.Counted(ctx))
 	workers.Wait()
 	// Output: [customers orders] <nil>
+}
+
+// All callers that wait through one remote client are served, although the latch has too many names
+// for one response, and a member keeps only 16 unfinished lists for a client.
+func TestLatchServesManyWaitersOfOneRemoteClient(t *testing.T) {
+	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
+		const names, waiters = 600, 50
+		ctx := within(t, time.Minute)
+		for batch := range slices.Chunk(recipes.Numbered(names), 100) {
+			var ops []chubby.Op
+			for _, name := range batch {
+				ops = append(ops, chubby.OpSet("/done/"+name, nil))
+			}
+			_, err := cell.Leader().Txn(ctx, chubby.Txn{Then: ops})
+			must(t, err)
+		}
+		latch, err := recipes.NewCountDownLatch(cell.Dial(), "/done", names+1)
+		must(t, err)
+		cell.Delay(time.Millisecond, time.Millisecond) // so that the lists overlap
+		results := make(chan error, waiters)
+		for range waiters {
+			go func() { results <- latch.Wait(ctx) }()
+		}
+		time.Sleep(time.Second)
+		if len(results) > 0 {
+			t.Errorf("%d calls have returned before the latch opened", len(results))
+		}
+		must(t, latch.CountDown(ctx, "last"))
+		for range waiters {
+			must(t, <-results)
+		}
+	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/chubbygo/chubby/internal/base/fault"
 	"github.com/chubbygo/chubby/internal/base/pace"
+	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
@@ -64,7 +65,7 @@ type cursorKind struct {
 
 var (
 	watchCursors  = &cursorKind{"watch", transport.MaxClientWatches, 0}
-	listCursors   = &cursorKind{"list", 16, 30 * time.Second}
+	listCursors   = &cursorKind{"list", wire.MaxListCursors, 30 * time.Second}
 	treeCursors   = &cursorKind{"tree", 16, 30 * time.Second}
 	backupCursors = &cursorKind{"backup", 2, 2 * time.Minute}
 )
