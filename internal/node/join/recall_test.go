@@ -42,7 +42,7 @@ func TestCallerIsRememberedWhileItResponds(t *testing.T) {
 
 // A node that knows of a survivor saves a bootstrap list only when that list has the survivor.
 func TestNodeSavesNoListWithoutKnownSurvivor(t *testing.T) {
-	plain := leadership.Legacy{Level: 1, KeepKeys: true}
+	plain := leadership.Legacy{Level: 1}
 	survivor := leadership.Legacy{Level: 1, LastEpoch: 5, Copy: leadership.Copy{Epoch: 5, Index: 9, Level: 1}}
 	list := &storage.Founding{Epoch: 6, Servers: []raft.Server{{ID: "a.1"}, {ID: "b.1"}}}
 	round := map[string]PollResult{
