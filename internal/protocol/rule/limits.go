@@ -75,6 +75,21 @@ func (l Limits) WithDefaults() Limits {
 	return l
 }
 
+// WithQuotaFor gives TotalBytes and Entries, if they are zero, the defaults for a process with the given
+// memory limit.
+func (l Limits) WithQuotaFor(memoryBytes int64) Limits {
+	const (
+		// The contents get one part, and the keys' overhead another. The rest is for the Raft log, the
+		// snapshot in memory, and a second state while a snapshot is installed.
+		parts       = 6
+		bytesPerKey = 215 // measured by bench/memory
+	)
+	usual := Limits{}.WithDefaults()
+	l.TotalBytes = cmp.Or(l.TotalBytes, min(memoryBytes/parts, usual.TotalBytes))
+	l.Entries = cmp.Or(l.Entries, int(min(memoryBytes/parts/bytesPerKey, int64(usual.Entries))))
+	return l
+}
+
 // Validate checks limits that WithDefaults has filled, and calls bad for each one that is out of
 // range.
 func (l Limits) Validate(bad func(string, ...any)) {
