@@ -116,7 +116,7 @@ func copyReadable(dir, temp string) error {
 		to.Set(keyIdentity, found.records[string(keyIdentity)]),
 		to.Set(keyVote, sealRecord(vote.encode())),
 		to.Set(keyMark, sealRecord(markRecord{}.encode())),
-		to.Set(keyBoot, bootRecord{state: bootLost}.encode()), // any entry may be missing
+		writeBoot(to, bootRecord{state: bootLost}), // any entry may be missing
 		copyEntries(f, run, to),
 		to.Close(),
 	)
