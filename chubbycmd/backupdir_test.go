@@ -135,3 +135,46 @@ func TestBackupKeepIgnoresNamesFromFuture(t *testing.T) {
 		}
 	})
 }
+
+// Backups into one file keep its previous contents only if those are intact, of another epoch, and
+// have more keys.
+func TestBackupToFileSparesFullerBackupOfOtherEpoch(t *testing.T) {
+	useCell(t)
+	runScript(t, []scriptLine{{"set /config 1", 0, ""}})
+	ownEpoch := func() uint64 {
+		file := filepath.Join(t.TempDir(), "own.chubby")
+		typed(t, "", "backup", file)
+		return orPanic(readBackupEpoch(file))
+	}()
+	for name, c := range map[string]struct {
+		epoch         uint64
+		keys          int
+		damaged, kept bool
+	}{
+		"more keys":  {epoch: 1, keys: 5, kept: true},
+		"no keys":    {epoch: 1},
+		"same epoch": {epoch: ownEpoch, keys: 5},
+		"damaged":    {epoch: 1, keys: 5, damaged: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			file := storeBackup(t, dir, 0, c.epoch, c.keys)
+			old := orPanic(os.ReadFile(file))
+			if c.damaged {
+				write(t, file, string(old[:len(old)-1]))
+			}
+			for _, warns := range []bool{c.kept, false} {
+				if code, _, errs := typed(t, "", "backup", file); code != exitDone || strings.Contains(errs, ".chubby.1") != warns {
+					t.Errorf("got exit code %d and %q, want 0 and a notice: %v", code, errs, warns)
+				}
+			}
+			if got := orPanic(readBackupEpoch(file)); got != ownEpoch {
+				t.Errorf("the file has epoch %d, want the cell's %d", got, ownEpoch)
+			}
+			files := orPanic(os.ReadDir(dir))
+			if aside, _ := os.ReadFile(file + ".1"); c.kept && !bytes.Equal(aside, old) || !c.kept && len(files) != 1 {
+				t.Errorf("got the files %v, want the old backup among them: %v", files, c.kept)
+			}
+		})
+	}
+}
