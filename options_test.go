@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"strings"
 	"testing"
 	"time"
@@ -121,6 +123,57 @@ func TestExpectDefaults(t *testing.T) {
 		o, err := chubby.JudgeOptions(c.opts)
 		if err != nil || o.ID != c.id || o.AutoReplace != c.replace {
 			t.Errorf("ID %q, AutoReplace %v, want %q and %v; %v", o.ID, o.AutoReplace, c.id, c.replace, err)
+		}
+	}
+}
+
+// Open refuses a voter that could not return after a restart, unless its cell is on loopback.
+func TestVoterThatCannotReturnIsRefused(t *testing.T) {
+	peers := chubby.Options{ID: "a", Listen: "a:1", Peers: map[string]string{"a": "a:1", "b": "b:1"}, Insecure: true}
+	joiner := chubby.Options{ID: "a", Listen: "a:1", Join: []string{"b:1"}, Insecure: true}
+	with := func(o chubby.Options, change func(*chubby.Options)) chubby.Options {
+		change(&o)
+		return o
+	}
+	for name, c := range map[string]struct {
+		opts    chubby.Options
+		refused bool
+	}{
+		"Peers":       {peers, true},
+		"Join":        {joiner, true},
+		"Dir":         {with(peers, func(o *chubby.Options) { o.Dir = t.TempDir() }), false},
+		"AutoReplace": {with(peers, func(o *chubby.Options) { o.AutoReplace = time.Minute }), false},
+		"Expect":      {with(joiner, func(o *chubby.Options) { o.Expect = 2 }), false},
+		"Nonvoter":    {with(joiner, func(o *chubby.Options) { o.Nonvoter = true }), false},
+		"loopback":    {chubby.Options{ID: "a", Listen: "127.0.0.1:1", Join: []string{"localhost:2"}}, false},
+	} {
+		_, err := chubby.JudgeOptions(c.opts)
+		if refused := errors.Is(err, chubby.ErrBadOptions) && strings.Contains(err.Error(), "set Dir"); refused != c.refused || !refused && err != nil {
+			t.Errorf("%s: got %v, want a refusal that names Dir: %v", name, err, c.refused)
+		}
+	}
+}
+
+// The default quota follows GOMEMLIMIT only for replicas without disks, and never exceeds the usual default.
+func TestDefaultQuotaFollowsMemoryLimit(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
+	for name, c := range map[string]struct {
+		memory, ownQuota int64
+		dir              string
+		totalBytes       int64
+		entries          int
+	}{
+		"without a disk":  {memory: 1200 << 20, totalBytes: 200 << 20, entries: 975_419},
+		"own quota":       {memory: 1200 << 20, ownQuota: 1 << 30, totalBytes: 1 << 30, entries: 975_419},
+		"with a disk":     {memory: 1200 << 20, dir: t.TempDir(), totalBytes: 4 << 30, entries: 10_000_000},
+		"no memory limit": {memory: math.MaxInt64, totalBytes: 4 << 30, entries: 10_000_000},
+	} {
+		debug.SetMemoryLimit(c.memory)
+		o, err := chubby.JudgeOptions(chubby.Options{
+			ID: "a", Dir: c.dir, Listen: ":8900", Join: []string{"orders:8900"}, Expect: 3, Limits: chubby.Limits{TotalBytes: c.ownQuota},
+		})
+		if l := o.Limits; err != nil || l.TotalBytes != c.totalBytes || l.Entries != c.entries {
+			t.Errorf("%s: got %d bytes, %d keys and %v, want %d and %d", name, l.TotalBytes, l.Entries, err, c.totalBytes, c.entries)
 		}
 	}
 }
