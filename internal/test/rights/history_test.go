@@ -1,0 +1,57 @@
+package rights
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/chubbygo/chubby"
+)
+
+// wantHistory checks the values that a watch from an old revision yields, and the error that ends it.
+func wantHistory(t *testing.T, c *chubby.Client, path string, from uint64, wantEnd error, want ...string) {
+	t.Helper()
+	var got []string
+	var end error
+	for e, err := range c.Watch(within(t, time.Second), path, chubby.WatchOptions{Recursive: true, From: from}) {
+		if end = err; len(e.Entry.Data) > 0 {
+			got = append(got, string(e.Entry.Data))
+		}
+	}
+	if !slices.Equal(got, want) || !errors.Is(end, wantEnd) {
+		t.Errorf("the watch of %s: got %q and %v, want %q and %v", path, got, end, want, wantEnd)
+	}
+}
+
+// A new reader gets ErrLagged in place of values that were overwritten or deleted before it was added.
+func TestNewReaderGetsNoOldValues(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c guardedCell, reader *chubby.Client, principal string) {
+		c.createDir("/vault", chubby.ACLNames{Read: "ops"})
+		from := c.set("/vault/deleted", "old")
+		must(t, c.admin.Delete(t.Context(), "/vault/deleted"))
+		c.set("/vault/overwritten", "old")
+		current := c.set("/vault/overwritten", "current")
+		c.set("/acl/ops", "n0\n"+principal)
+
+		for _, path := range []string{"/vault/deleted", "/vault/overwritten", "/vault", "/"} {
+			wantHistory(t, reader, path, from, chubby.ErrLagged)
+		}
+		wantHistory(t, reader, "/vault/deleted", from+1, chubby.ErrLagged) // a mirror must not miss the deletion
+		wantHistory(t, reader, "/vault", current, context.DeadlineExceeded, "current")
+	})
+}
+
+// A principal that has been on the list all along gets the whole history, however often the list has changed.
+func TestOldReaderGetsWholeHistory(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c guardedCell, reader *chubby.Client, principal string) {
+		c.createDir("/vault", chubby.ACLNames{Read: "ops"})
+		c.set("/acl/ops", principal)
+		from := c.set("/vault/key", "1")
+		c.set("/acl/ops", principal+"\nalice")
+		c.set("/vault/key", "2")
+		c.set("/acl/ops", "bob\n"+principal)
+		wantHistory(t, reader, "/vault", from, context.DeadlineExceeded, "1", "2")
+	})
+}
