@@ -107,3 +107,23 @@ func BenchmarkRequest(b *testing.B) {
 		r.End(ctx, r.Begin(), nil)
 	}
 }
+
+// Refusals by a full queue count as failures only after the server has not responded for the limit.
+func TestRequestsJudgeFullQueueByResponses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := NewRequests()
+		for i, step := range []struct {
+			responds bool
+			failed   int
+		}{{false, 0}, {false, 0}, {false, 1}, {false, 1}, {true, 0}, {false, 0}, {true, 0}, {false, 0}, {false, 0}, {false, 1}} {
+			time.Sleep(time.Second)
+			r.NoteFullQueue()
+			if step.responds {
+				r.NoteResponse()
+			}
+			if got := r.Check(2 * time.Second).Failed; got != step.failed {
+				t.Errorf("step %d: %d have failed, want %d", i, got, step.failed)
+			}
+		}
+	})
+}
