@@ -12,8 +12,8 @@ import (
 	"github.com/chubbygo/chubby/internal/storage"
 )
 
-// A node keeps polling a caller that has stopped calling, as survivors of older releases do, but only
-// while that caller responds and DNS may still be outdated.
+// A node keeps polling a caller that has stopped calling, but only while that caller responds and DNS
+// may still be outdated.
 func TestCallerIsRememberedWhileItResponds(t *testing.T) {
 	responseOf := func(id string) PollResult { return PollResult{FoundAnswer: leadership.FoundAnswer{ID: id}} }
 	for _, c := range []struct {
