@@ -48,7 +48,7 @@ func (c *cell) verify(phase string) {
 	c.t.Helper()
 	c.t.Logf("after %v: %s", time.Since(c.began).Round(time.Second), phase)
 	s := c.awaitHealthy()
-	c.awaitProgress(5)
+	c.awaitProgress()
 	c.checkKeys()
 	if s.Epoch != c.epoch {
 		c.t.Fatalf("the cell has been lost: got the epoch %d, want %d", s.Epoch, c.epoch)
@@ -80,16 +80,16 @@ func (c *cell) awaitHealthy() (leader chubby.Status) {
 	return leader
 }
 
-// awaitProgress waits until each process has written n more keys and has held the lock again, and
-// until a leader has worked.
-func (c *cell) awaitProgress(n int) {
+// awaitProgress waits until each process has written five more keys and has held the lock again, and
+// until a leader has worked. The service pauses between writes, so that takes at least 0.4 s.
+func (c *cell) awaitProgress() {
 	c.t.Helper()
 	before := len(c.history())
 	c.await("progress", func() error {
 		since, leaderSteps := c.history()[before:], 0
 		for _, p := range c.running() {
 			keys, terms := since.count(p.name, Wrote, KeysPath), since.count(p.name, Began, LockPath)
-			if keys < n || terms == 0 {
+			if keys < 5 || terms == 0 {
 				return fmt.Errorf("%s has written %d keys, and has got the lock %d times", p.name, keys, terms)
 			}
 			leaderSteps += since.count(p.name, Worked, ElectionPath)
@@ -116,11 +116,15 @@ func (c *cell) checkKeys() {
 // the present entry of the log. A node stops if its release has executed a command differently.
 func (c *cell) awaitAgreement() {
 	c.t.Helper()
-	now := c.awaitHealthy().CommitIndex
+	const markEvery = 1000 // The nodes compare their hashes only at the multiples of this index.
+	mark := (c.awaitHealthy().CommitIndex/markEvery + 1) * markEvery
+	for c.awaitHealthy().CommitIndex <= mark {
+		c.awaitProgress() // On a busy machine, a single wait for so many entries could time out.
+	}
 	c.await("the comparison of the states", func() error {
 		for _, p := range c.nodes {
-			if s := c.ask(p, Status).Status; s.AgreedIndex < now {
-				return fmt.Errorf("%s agrees up to entry %d, want %d; it has %d", p.name, s.AgreedIndex, now, s.AppliedIndex)
+			if s := c.ask(p, Status).Status; s.AgreedIndex < mark {
+				return fmt.Errorf("%s agrees up to entry %d, want %d; it has %d", p.name, s.AgreedIndex, mark, s.AppliedIndex)
 			}
 		}
 		return nil
