@@ -36,6 +36,13 @@ func (c *cell) roll(id string, r release) string {
 	return replacement
 }
 
+// rollLeader rolls a node while it is the application's leader, so that it drains and hands over.
+func (c *cell) rollLeader(id string, r release) string {
+	c.t.Helper()
+	c.makeLeader(c.nodes[id])
+	return c.roll(id, r)
+}
+
 // upgrade restarts all nodes with the checkout, and waits for its feature level.
 func (c *cell) upgrade() {
 	c.t.Helper()

@@ -11,14 +11,14 @@ import (
 // last release work with the updated cell.
 func TestRollingUpdate(t *testing.T) {
 	withEachStorage(t, func(c *cell) {
-		a := c.roll("a", next)
+		a := c.rollLeader("a", next)
 		for _, id := range []string{a, "b"} {
 			c.makeRaftLeader(id)
 			c.rotateLeaders()
 			c.verify("the Raft leader is " + c.nodes[id].name)
 		}
 		c.awaitAgreement()
-		c.roll("b", next)
+		c.rollLeader("b", next)
 		c.awaitLevel(c.lastLevel)
 
 		c.makeLeader(c.client) // It leads while the level rises.
@@ -57,9 +57,8 @@ func TestRollbackFromHalfway(t *testing.T) {
 	withEachStorage(t, func(c *cell) {
 		a, b := c.roll("a", next), c.roll("b", next)
 		c.makeRaftLeader(a)
-		c.rotateLeaders()
-		c.roll(b, last)
-		c.roll(a, last)
+		c.rollLeader(b, last)
+		c.rollLeader(a, last)
 		c.awaitLevel(c.lastLevel)
 	})
 }
