@@ -31,6 +31,8 @@ package candidacy
 //  6. Only the successor asks the leader to step down, and only from the head of the queue. A
 //     switchover merely invites it. So no leader yields to a candidate that was dead before.
 //  7. The invitation is one ephemeral file, for one generation. Of two switchovers at once, one fails.
+//     A leader that gets a new generation after an outage keeps its registration. So it does not
+//     count as another leader for rule 5, and a running switchover invites again for that generation.
 //  8. A leader that a switchover has installed is not preempted, which would undo the operator's work.
 //     A switchover to the present leader installs it too.
 //  9. A leader that is asked ends the context of its function, and releases the lock when that has
