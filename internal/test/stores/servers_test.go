@@ -21,7 +21,7 @@ import (
 
 var servers = flag.String("servers", "", "the servers to test, of: nats redis-server mongod weed")
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -29,7 +29,7 @@ func must(t *testing.T, err error) {
 }
 
 // await repeats try until it succeeds.
-func await(t *testing.T, try func(context.Context) error) {
+func await(t testing.TB, try func(context.Context) error) {
 	t.Helper()
 	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(100 * time.Millisecond) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
@@ -41,7 +41,7 @@ func await(t *testing.T, try func(context.Context) error) {
 	}
 }
 
-func freePorts(t *testing.T, n int) []string {
+func freePorts(t testing.TB, n int) []string {
 	all, err := ports.FreeAddrs(n)
 	must(t, err)
 	for i := range all {
@@ -50,14 +50,14 @@ func freePorts(t *testing.T, n int) []string {
 	return all
 }
 
-func need(t *testing.T, server string) {
+func need(t testing.TB, server string) {
 	if !strings.Contains(*servers, server) {
 		t.Skipf("needs -servers=%s", server)
 	}
 }
 
 // start runs a server in a new directory until the test ends.
-func start(t *testing.T, program string, args ...string) {
+func start(t testing.TB, program string, args ...string) {
 	need(t, program)
 	cmd := exec.CommandContext(t.Context(), program, args...)
 	cmd.Dir = t.TempDir()

@@ -1,0 +1,92 @@
+//go:build unix
+
+package stores
+
+import (
+	"fmt"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	redisfence "github.com/chubbygo/chubby/contrib/redis"
+)
+
+// BenchmarkRedisEval measures eight callers that share a Guard.
+func BenchmarkRedisEval(b *testing.B) {
+	for _, c := range []struct {
+		replicas  int
+		roundTrip time.Duration // between the primary and its replicas
+	}{{0, 0}, {1, 0}, {1, 40 * time.Millisecond}} {
+		b.Run(fmt.Sprintf("replicas=%d/distance=%v", c.replicas, c.roundTrip), func(b *testing.B) {
+			primary, _ := startReplicated(b, 0)
+			port := portOf(primary)
+			if c.roundTrip > 0 {
+				port = startLink(b, primary.Options().Addr, c.roundTrip/2)
+			}
+			for range c.replicas {
+				startRedis(b, "--replicaof", "127.0.0.1", port)
+			}
+			awaitStreaming(b, primary, c.replicas)
+			guard := redisfence.New("", "/jobs", "fence")
+			var group sync.WaitGroup
+			b.ResetTimer()
+			for first := range 8 {
+				group.Go(func() {
+					for i := first; i < b.N; i += 8 {
+						if _, err := guard.Eval(b.Context(), primary, grant(epoch, 1), push, []string{"jobs"}, "job"); err != nil {
+							b.Error(err)
+							return
+						}
+					}
+				})
+			}
+			group.Wait()
+			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "calls/s")
+		})
+	}
+}
+
+// startLink returns a port that forwards to addr, with a delay in each direction.
+func startLink(t testing.TB, addr string, delay time.Duration) (port string) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	var group sync.WaitGroup
+	t.Cleanup(func() { listener.Close(); group.Wait() })
+	forward := func(from, to net.Conn) {
+		type packet struct {
+			data []byte
+			due  time.Time
+		}
+		packets := make(chan packet, 1000)
+		defer close(packets)
+		group.Go(func() {
+			defer to.Close()
+			for p := range packets {
+				time.Sleep(time.Until(p.due))
+				to.Write(p.data)
+			}
+		})
+		for err := error(nil); err == nil; {
+			data, n := make([]byte, 4096), 0
+			n, err = from.Read(data)
+			packets <- packet{data[:n], time.Now().Add(delay)}
+		}
+	}
+	group.Go(func() {
+		for {
+			near, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			far, err := net.Dial("tcp", addr)
+			if err != nil {
+				near.Close()
+				continue
+			}
+			group.Go(func() { forward(near, far) })
+			group.Go(func() { forward(far, near) })
+		}
+	})
+	return fmt.Sprint(listener.Addr().(*net.TCPAddr).Port)
+}
