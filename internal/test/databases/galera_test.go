@@ -12,7 +12,10 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -95,7 +98,7 @@ func (s store) openAsAdvised(t testing.TB, page string) *sql.DB {
 	text, err := os.ReadFile(page)
 	must(t, err)
 	source := s.source(s.socketDir, s.name, patient)
-	for _, parameter := range regexp.MustCompile(`(interpolateParams|wsrep_\w+)=\w+`).FindAllString(string(text), -1) {
+	for _, parameter := range regexp.MustCompile(`wsrep_\w+=\w+`).FindAllString(string(text), -1) {
 		source += "&" + parameter
 	}
 	db, err := sql.Open(s.driver, source)
@@ -104,19 +107,21 @@ func (s store) openAsAdvised(t testing.TB, page string) *sql.DB {
 	return db
 }
 
-// countSQL has so many arguments that the response to preparing it does not fit into a socket's buffer. So a frozen
-// client keeps the server in that step, which is otherwise too short to hit.
-var countSQL = "SELECT count(*) FROM entries WHERE id IN (?" + strings.Repeat(",?", len(countArgs)-1) + ")"
+// manyArgs has so many arguments that the response to preparing their statement does not fit into a socket's buffer.
+// So a frozen client keeps the server in that step, which is otherwise too short to hit.
+var manyArgs, oneArg = make([]any, 20_000), make([]any, 1)
 
-var countArgs = make([]any, 20_000)
+func countSQL(args []any) string {
+	return "SELECT count(*) FROM entries WHERE id IN (?" + strings.Repeat(",?", len(args)-1) + ")"
+}
 
-// A galeraLeader calls begin in a fenced transaction, and then reads and adds an entry for the lock's path.
-type galeraLeader func(ctx context.Context, db *sql.DB, s fence.Sequencer, begin func()) error
+// A galeraLeader calls begin in a fenced transaction, and then reads with args, and adds an entry for the lock's path.
+type galeraLeader func(ctx context.Context, db *sql.DB, s fence.Sequencer, args []any, begin func()) error
 
-func leadWithSQL(ctx context.Context, db *sql.DB, s fence.Sequencer, begin func()) error {
+func leadWithSQL(ctx context.Context, db *sql.DB, s fence.Sequencer, args []any, begin func()) error {
 	return sqlfence.New("", s.Path).Do(ctx, db, s, func(db *sql.Tx) error {
 		begin()
-		if err := db.QueryRowContext(ctx, countSQL, countArgs...).Scan(new(int)); err != nil {
+		if err := db.QueryRowContext(ctx, countSQL(args), args...).Scan(new(int)); err != nil {
 			return err
 		}
 		_, err := db.ExecContext(ctx, "INSERT INTO entries (path) VALUES (?)", s.Path)
@@ -126,19 +131,34 @@ func leadWithSQL(ctx context.Context, db *sql.DB, s fence.Sequencer, begin func(
 
 // leadWithGORM returns a leader that reads in a nested transaction. prepares sets Config.PrepareStmt.
 func leadWithGORM(prepares bool) galeraLeader {
-	return func(ctx context.Context, pool *sql.DB, s fence.Sequencer, begin func()) error {
+	return func(ctx context.Context, pool *sql.DB, s fence.Sequencer, args []any, begin func()) error {
 		db, err := gorm.Open(mysql.New(mysql.Config{Conn: pool}), &gorm.Config{PrepareStmt: prepares, Logger: logger.Discard})
 		if err != nil {
 			return err
 		}
 		return gormfence.New(sqlfence.New("", s.Path)).Do(ctx, db, s, func(db *gorm.DB) error {
 			begin()
-			if err := db.Transaction(func(db *gorm.DB) error { return db.Raw(countSQL, countArgs...).Scan(new(int)).Error }); err != nil {
+			if err := db.Transaction(func(db *gorm.DB) error { return db.Raw(countSQL(args), args...).Scan(new(int)).Error }); err != nil {
 				return err
 			}
 			return db.Create(&entry{Path: s.Path}).Error
 		})
 	}
+}
+
+// leadIgnoringError prepares its read in a nested transaction, and writes even if that transaction has failed.
+func leadIgnoringError(ctx context.Context, pool *sql.DB, s fence.Sequencer, args []any, begin func()) error {
+	db, err := gorm.Open(mysql.New(mysql.Config{Conn: pool}), &gorm.Config{Logger: logger.Discard})
+	if err != nil {
+		return err
+	}
+	return gormfence.New(sqlfence.New("", s.Path)).Do(ctx, db, s, func(db *gorm.DB) error {
+		begin()
+		_ = db.Session(&gorm.Session{PrepareStmt: true}).Transaction(func(db *gorm.DB) error {
+			return db.Raw(countSQL(args), args...).Scan(new(int)).Error
+		})
+		return db.Create(&entry{Path: s.Path}).Error
+	})
 }
 
 // With the manual's settings, a leader that freezes at any message of its work writes nothing after its
@@ -149,14 +169,19 @@ func TestGaleraRefusesFrozenLeader(t *testing.T) {
 	first, second := startGalera(t)
 	for name, lead := range map[string]galeraLeader{
 		"sqlfence": leadWithSQL, "gormfence": leadWithGORM(false), "gormfence with PrepareStmt": leadWithGORM(true),
+		"gormfence with an ignored error": leadIgnoringError,
 	} {
 		t.Run(name, func(t *testing.T) {
 			var frozen int64
-			for freezeOnGalera(t, first, second, lead, frozen+1) {
+			for freezeOnGalera(t, first, second, lead, oneArg, frozen+1) {
 				frozen++
 			}
 			if frozen < 6 {
 				t.Errorf("the leader has frozen at %d messages, want at least those of a read, a write and a commit", frozen)
+			}
+			// The response to preparing the read has a message for each argument.
+			if !freezeOnGalera(t, first, second, lead, manyArgs, 100) {
+				t.Error("the leader has not frozen while the server prepared its read")
 			}
 		})
 	}
@@ -164,14 +189,14 @@ func TestGaleraRefusesFrozenLeader(t *testing.T) {
 
 // freezeOnGalera replaces a leader that is frozen at the nth message of its work. It reports whether the work
 // has that many messages.
-func freezeOnGalera(t *testing.T, first, second store, lead galeraLeader, n int64) bool {
+func freezeOnGalera(t *testing.T, first, second store, lead galeraLeader, args []any, n int64) bool {
 	ctx, path, link := bounded(t), newPath(), startRelay(t, first, pause)
 	old, next := link.store.openAsAdvised(t, manualPage), second.openAsAdvised(t, manualPage)
 	defer old.Close()
 	defer next.Close()
 	defer link.resume()
 	result := make(chan error, 1)
-	go func() { result <- lead(ctx, old, token(path, 1), func() { link.left.Store(n) }) }()
+	go func() { result <- lead(ctx, old, token(path, 1), args, func() { link.left.Store(n) }) }()
 	select {
 	case <-link.struck:
 	case err := <-result:
@@ -192,7 +217,7 @@ func freezeOnGalera(t *testing.T, first, second store, lead galeraLeader, n int6
 	if after := retry(t, countEntries); after != before || (err == nil) != (after == 1) {
 		t.Fatalf("message %d: the successor has seen %d entries and then %d, and the frozen call has returned %v", n, before, after, err)
 	}
-	wantErr(t, lead(ctx, old, token(path, 1), func() {}), fence.ErrStale)
+	wantErr(t, lead(ctx, old, token(path, 1), oneArg, func() {}), fence.ErrStale)
 	return true
 }
 
@@ -210,6 +235,51 @@ func (s store) readLastCommit(t testing.TB) (number int64) {
 	return number
 }
 
+// Leaders on two nodes replace each other all the time, with prepared statements. Each adds the number after the
+// largest one, so a write that escapes its transaction doubles a number.
+func TestGaleraKeepsEachCommitOnce(t *testing.T) {
+	needServers(t)
+	t.Parallel()
+	first, second := startGalera(t)
+	execAll(t, first.db, "CREATE INDEX by_number ON entries (owner_id)")
+	second.catchUpWith(t, first)
+	var generation atomic.Uint64
+	var confirmed [2][]int64
+	var group sync.WaitGroup
+	ctx, end := bounded(t), time.Now().Add(25*time.Second)
+	for i, node := range []store{first, second} {
+		db, guard := node.openAsAdvised(t, manualPage), sqlfence.New("", lockPath)
+		group.Go(func() {
+			for time.Now().Before(end) {
+				var last int64
+				err := guard.Do(ctx, db, token(lockPath, generation.Add(1)), func(db *sql.Tx) error {
+					for range 6 { // MariaDB can lose the error of a conflict while it prepares a statement
+						err := db.QueryRowContext(ctx, "SELECT coalesce(max(owner_id), 0) FROM entries WHERE owner_id > ?", 0).Scan(&last)
+						if err != nil {
+							return err
+						}
+					}
+					_, err := db.ExecContext(ctx, "INSERT INTO entries (owner_id) VALUES (?)", last+1)
+					return err
+				})
+				if err == nil {
+					confirmed[i] = append(confirmed[i], last+1)
+				}
+			}
+		})
+	}
+	group.Wait()
+	var stored, distinct int64
+	must(t, first.openAsAdvised(t, manualPage).QueryRow("SELECT count(*), count(DISTINCT owner_id) FROM entries").Scan(&stored, &distinct))
+	if len(confirmed[0]) == 0 || len(confirmed[1]) == 0 {
+		t.Fatalf("the nodes have confirmed %d and %d commits, want some of each", len(confirmed[0]), len(confirmed[1]))
+	}
+	all := slices.Concat(confirmed[:]...)
+	if stored != distinct || stored < int64(len(all)) || distinct < slices.Max(all) {
+		t.Errorf("%d commits up to number %d are confirmed, and the table has %d entries with %d numbers", len(all), slices.Max(all), stored, distinct)
+	}
+}
+
 // With the manual's settings, a node that lags shows neither a leader nor a witness an old row, and a pair that
 // uses both nodes survives a crash.
 func TestGaleraReadsWaitForLaggingNode(t *testing.T) {
@@ -218,9 +288,15 @@ func TestGaleraReadsWaitForLaggingNode(t *testing.T) {
 	first, second := startGalera(t)
 	t.Run("sqlfence", func(t *testing.T) {
 		writer, reader := first.openAsAdvised(t, manualPage), second.openAsAdvised(t, manualPage)
-		second.lagBehind(t, func() error { return leadWithSQL(bounded(t), writer, token(lockPath, 1), func() {}) }, func() error {
+		second.lagBehind(t, func() error { return leadWithSQL(bounded(t), writer, token(lockPath, 1), oneArg, func() {}) }, func() error {
 			return reader.QueryRowContext(bounded(t), "SELECT id FROM entries").Scan(new(int))
 		})
+	})
+	t.Run("a pool without them is refused", func(t *testing.T) {
+		err := leadWithSQL(bounded(t), first.openDB(t, "", ""), token(newPath(), 1), oneArg, func() { t.Error("the work has begun") })
+		if err == nil || !strings.Contains(err.Error(), "add wsrep_sync_wait=1") {
+			t.Errorf("got %v, want the parameter to add", err)
+		}
 	})
 	t.Run("sqlwitness", func(t *testing.T) {
 		writer, err := sqlwitness.New(first.openAsAdvised(t, witnessPage), "lagging")
