@@ -250,7 +250,7 @@ func TestGaleraKeepsEachCommitOnce(t *testing.T) {
 	for i, node := range []store{first, second} {
 		db, guard := node.openAsAdvised(t, manualPage), sqlfence.New("", lockPath)
 		group.Go(func() {
-			for time.Now().Before(end) {
+			for ctx.Err() == nil && (time.Now().Before(end) || len(confirmed[i]) == 0) {
 				var last int64
 				err := guard.Do(ctx, db, token(lockPath, generation.Add(1)), func(db *sql.Tx) error {
 					for range 6 { // MariaDB can lose the error of a conflict while it prepares a statement
