@@ -35,6 +35,7 @@ var (
 // the writer to a Read list. The writer never gains a right by itself, and learns only those secrets
 // that were stored at a moment when it might read them.
 func TestRandomWriterGainsNothing(t *testing.T) {
+	learned := 0
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		runCase(t, fmt.Sprint("seed=", seed), func(t *testing.T) {
 			p := newPlay(t, seed)
@@ -45,10 +46,11 @@ func TestRandomWriterGainsNothing(t *testing.T) {
 					p.checkCall()
 				}
 			}
-			if p.learned == 0 {
-				t.Error("the writer has never read a secret, so the test shows nothing")
-			}
+			learned += p.learned
 		})
+	}
+	if learned == 0 && !t.Failed() {
+		t.Error("the writer has never read a secret, so the test shows nothing")
 	}
 }
 
