@@ -34,7 +34,7 @@ func loseCellAfter(t *testing.T, n int, last, check func(*testing.T, *chubby.Nod
 		for _, i := range victims[1:] {
 			cell.Crash(i)
 		}
-		time.Sleep(time.Second)
+		time.Sleep(time.Minute) // Nothing that the leader has sent may arrive when the network heals.
 		cell.Heal()
 		for _, i := range victims {
 			cell.Restart(i)
