@@ -52,12 +52,11 @@ func TestParserReturnsNoOldRegistration(t *testing.T) {
 // A candidate parses another's changed registration only if that candidate may have stopped.
 func TestChangeOfOtherRegistrationIsNotParsed(t *testing.T) {
 	c, other := newChanges(election, registration(1).file), registration(2)
-	allocations := func(data []byte) float64 {
-		return testing.AllocsPerRun(5, func() { c.note(Change{Path: other.file, Data: data}) })
+	change := Change{Path: other.file, Data: encode(other)}
+	if got := testing.AllocsPerRun(5, func() { c.note(change) }); got > 0 {
+		t.Errorf("got %v allocations for a change, want none", got)
 	}
-	if changed, stopped := allocations(encode(other)), allocations(encode(registration(2, stops))); changed+2 > stopped {
-		t.Errorf("got %v allocations for a change, and %v for a stop, which must be parsed", changed, stopped)
-	}
+	c.note(Change{Path: other.file, Data: encode(registration(2, stops))})
 	if got := c.stoppedLeaders(); !slices.Contains(got, other.Session) {
 		t.Errorf("got the stopped leaders %v, want %d among them", got, other.Session)
 	}
