@@ -103,7 +103,7 @@ func TestCloseWaitsForWork(t *testing.T) {
 						cancel()
 						_ = client.Close()
 					})
-					if limit := min(drain, 5*time.Second) + 3*time.Second; stopping > limit || drain < 5*time.Second && waiting > limit {
+					if limit := min(drain, 5*time.Second) + time.Second; stopping > limit || drain < 5*time.Second && waiting > limit {
 						t.Errorf("Close took %v, and the next holder waited for %v; want at most %v", stopping, waiting, limit)
 					}
 				})
