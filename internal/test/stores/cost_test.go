@@ -5,6 +5,7 @@ package stores
 import (
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -12,7 +13,8 @@ import (
 	redisfence "github.com/chubbygo/chubby/contrib/redis"
 )
 
-// BenchmarkRedisEval measures eight callers that share a Guard.
+// BenchmarkRedisEval measures one caller, because the calls of a Guard take turns. A busy machine changes the
+// median less than the mean.
 func BenchmarkRedisEval(b *testing.B) {
 	for _, c := range []struct {
 		replicas  int
@@ -29,20 +31,15 @@ func BenchmarkRedisEval(b *testing.B) {
 			}
 			awaitStreaming(b, primary, c.replicas)
 			guard := redisfence.New("", "/jobs", "fence")
-			var group sync.WaitGroup
-			b.ResetTimer()
-			for first := range 8 {
-				group.Go(func() {
-					for i := first; i < b.N; i += 8 {
-						if _, err := guard.Eval(b.Context(), primary, grant(epoch, 1), push, []string{"jobs"}, "job"); err != nil {
-							b.Error(err)
-							return
-						}
-					}
-				})
+			var times []time.Duration
+			for b.Loop() {
+				began := time.Now()
+				_, err := guard.Eval(b.Context(), primary, grant(epoch, 1), push, []string{"jobs"}, "job")
+				must(b, err)
+				times = append(times, time.Since(began))
 			}
-			group.Wait()
-			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "calls/s")
+			slices.Sort(times)
+			b.ReportMetric(float64(times[len(times)/2]), "median-ns/op")
 		})
 	}
 }
