@@ -4,13 +4,18 @@ import (
 	"bytes"
 	"os"
 	"os/exec"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/chubbygo/chubby/internal/engine"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 // incarnationOf returns the node's newest incarnation. As a method of Node, it would make every
 // package that these tests import compile the engine's generic types.
-func incarnationOf(n *Node) *incarnation { return n.engine.(*engine).current() }
+func incarnationOf(n *Node) *engine.Incarnation { return n.engine.(*nodeEngine).Current() }
 
 // A package that uses the exported types compiles none of the engine's generic types; see opaqueEngine.
 func TestImportersDoNotCompileEngine(t *testing.T) {
@@ -19,10 +24,10 @@ func TestImportersDoNotCompileEngine(t *testing.T) {
 	}
 	t.Parallel()
 	generics := []string{"state.(*omap[", "state.(*tree[", "btree.(*Map[", "rejoin.(*Supervisor["}
-	root := readCompiled(t, ".")
+	root := readCompiled(t, "./internal/engine")
 	for _, generic := range generics {
 		if !bytes.Contains(root, []byte(generic)) {
-			t.Errorf("the root package has no symbol with %q: update this list", generic)
+			t.Errorf("package engine has no symbol with %q: update this list", generic)
 		}
 	}
 	// What a public package does not compile, its importers cannot reach through it.
@@ -50,4 +55,23 @@ func readCompiled(t *testing.T, pkg string) []byte {
 		t.Fatal(err)
 	}
 	return compiled
+}
+
+// A field of engine.Config that engineConfig forgets would leave its option without any effect.
+func TestEngineConfigSetsEveryField(t *testing.T) {
+	o := Options{
+		ID: "a", Cell: "c", Zone: "z", Listen: "a:1", Advertise: "a:1", Peers: map[string]string{"a": "a:1"},
+		Join: []string{"b:1"}, Expect: 3, JoinOnly: true, Nonvoter: true,
+		Operators: []string{"op"}, Sync: SyncNever, CacheBytes: 1, ReleaseOnCrash: true, StartAttempts: 1,
+		Network: memnet.New().Host("a"), Witness: failingWitness{},
+	}.withDefaults()
+	diskless := reflect.ValueOf(engineConfig(o))
+	o.Dir = "dir"
+	withDir := reflect.ValueOf(engineConfig(o))
+	setByOpen := []string{"SmallLog", "Logger", "Lines", "Owner"}
+	for i, field := range reflect.VisibleFields(diskless.Type()) {
+		if diskless.Field(i).IsZero() && withDir.Field(i).IsZero() && !slices.Contains(setByOpen, field.Name) {
+			t.Errorf("engineConfig does not set %s", field.Name)
+		}
+	}
 }

@@ -66,6 +66,14 @@ func (q *Queue) refreshLevel() {
 	q.nextLevelCheck.Store(time.Now().Add(levelCheckInterval).UnixNano())
 }
 
+const (
+	// CloseTimeout bounds how long Close waits for a program's logger that hangs. Everything
+	// else has ended by then.
+	CloseTimeout = time.Minute
+	// DoneTimeout bounds how long Done waits for the logger to write the queued lines.
+	DoneTimeout = time.Second
+)
+
 // Flush waits until all lines have been written, but not longer than d.
 func (q *Queue) Flush(d time.Duration) {
 	q.mu.Lock()
