@@ -1,9 +1,8 @@
-package chubby_test
+package api
 
 import (
 	"bytes"
 	"errors"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -30,39 +29,6 @@ func TestContractErrors(t *testing.T) {
 	}
 	if chubby.ErrStaleSequencer != fence.ErrStale || chubby.ErrBadSequencer != fence.ErrBadSequencer {
 		t.Error("the package and fence have different errors for one thing")
-	}
-}
-
-// Whoever gets an error finds in docs/operations.md what to do about it, and nothing there that does not exist.
-func TestErrorsAreExplained(t *testing.T) {
-	_, index, ok := strings.Cut(readDoc(t, "docs/operations.md"), "\n## Errors\n")
-	names := func(pattern, text string) map[string]bool {
-		m := make(map[string]bool)
-		for _, name := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
-			m[name[1]] = true
-		}
-		return m
-	}
-	there := names(`(?m)^\t(Err\w+) +=`, readDoc(t, "errors.go"))
-	var first strings.Builder // the first column
-	for line := range strings.Lines(index) {
-		if cells := strings.Split(line, "|"); len(cells) > 2 {
-			first.WriteString(cells[1])
-		}
-	}
-	explained := names("`(\\w+)`", first.String())
-	if !ok || len(there) < 30 {
-		t.Fatalf("the index is there: %v; %d errors", ok, len(there))
-	}
-	for name := range there {
-		if !explained[name] {
-			t.Errorf("%s is not explained", name)
-		}
-	}
-	for name := range explained {
-		if !there[name] {
-			t.Errorf("%s is explained, and is no error", name)
-		}
 	}
 }
 

@@ -1,4 +1,4 @@
-package chubby_test
+package api
 
 import (
 	"errors"
