@@ -20,6 +20,7 @@ import (
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/fence"
+	"github.com/chubbygo/chubby/internal/base/memdisk"
 	"github.com/chubbygo/chubby/internal/hook"
 	"github.com/chubbygo/chubby/internal/storage"
 )
@@ -211,7 +212,7 @@ func TestRestoreNumbersNeverTwice(t *testing.T) {
 			}
 			seen = append(seen, s.Generation)
 		}
-		disk := new(hook.Disk)
+		disk := new(memdisk.Disk)
 		o := chubby.Options{ID: "new", Cell: "test", Hooks: &hook.Hooks{Disk: disk}}
 		if err := chubby.Restore(bytes.NewReader(b), o); err != nil {
 			t.Fatal(err)
@@ -477,7 +478,7 @@ func TestBackupIsLinearizable(t *testing.T) {
 		}()
 		time.Sleep(100 * time.Millisecond)
 		cell.Heal()
-		o := chubby.Options{ID: "new", Cell: "test", Hooks: &hook.Hooks{Disk: new(hook.Disk)}}
+		o := chubby.Options{ID: "new", Cell: "test", Hooks: &hook.Hooks{Disk: new(memdisk.Disk)}}
 		if err := chubby.Restore(bytes.NewReader(<-backed), o); err != nil {
 			t.Fatal(err)
 		}
@@ -531,7 +532,7 @@ type used struct {
 // restoreAndUse restores a cell and uses it, with what others remember of the one before.
 func restoreAndUse(t *testing.T, backup []byte, guard *fence.Guard, before used) (u used) {
 	t.Helper()
-	o := chubby.Options{Hooks: &hook.Hooks{Disk: new(hook.Disk)}}
+	o := chubby.Options{Hooks: &hook.Hooks{Disk: new(memdisk.Disk)}}
 	if err := chubby.Restore(bytes.NewReader(backup), o); err != nil {
 		t.Fatal(err)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/base/memdisk"
 	"github.com/chubbygo/chubby/internal/hook"
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
@@ -755,8 +756,8 @@ func TestAddVoterToFullCell(t *testing.T) {
 func TestJoinOneWithoutAddress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, disk := memnet.New(), new(hook.Disk)
-		open := func(o chubby.Options, id string, disk *hook.Disk) *chubby.Node {
+		net, disk := memnet.New(), new(memdisk.Disk)
+		open := func(o chubby.Options, id string, disk *memdisk.Disk) *chubby.Node {
 			t.Helper()
 			o.ID, o.Listen, o.Network, o.Hooks = id, id+":1", net.Host(id), &hook.Hooks{Disk: disk}
 			n, err := chubby.Open(o)
@@ -767,7 +768,7 @@ func TestJoinOneWithoutAddress(t *testing.T) {
 		}
 		first := open(chubby.Options{Advertise: "[::]:1"}, "a", disk)
 		mustSet(t, first, "/x", "1")
-		second := open(chubby.Options{Join: []string{"a:1"}}, "b", new(hook.Disk))
+		second := open(chubby.Options{Join: []string{"a:1"}}, "b", new(memdisk.Disk))
 		defer second.Close()
 		if err := second.WaitReady(within(t, 10*time.Second)); !errors.Is(err, chubby.ErrConflict) || !strings.Contains(err.Error(), "open it again with Advertise") {
 			t.Errorf("WaitReady: %v", err)

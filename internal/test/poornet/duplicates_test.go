@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/base/memdisk"
 	"github.com/chubbygo/chubby/internal/hook"
 	"github.com/chubbygo/chubby/internal/test/poorlink"
 	"github.com/chubbygo/chubby/internal/test/slow"
@@ -21,7 +22,7 @@ type process struct {
 }
 
 // openProcess opens a node that crashes when the test ends.
-func openProcess(t *testing.T, o chubby.Options, disk *hook.Disk) process {
+func openProcess(t *testing.T, o chubby.Options, disk *memdisk.Disk) process {
 	t.Helper()
 	o.Hooks = &hook.Hooks{Disk: disk}
 	withSecret(&o)
@@ -46,17 +47,17 @@ func awaitReady(t *testing.T, processes ...process) {
 
 // openTrio opens the members n0, n1 and n2. It returns the disk of n1, and a function that opens n1
 // on another host.
-func openTrio(t *testing.T, net *poorlink.Net) ([]process, *hook.Disk, func(host string, disk *hook.Disk) process) {
+func openTrio(t *testing.T, net *poorlink.Net) ([]process, *memdisk.Disk, func(host string, disk *memdisk.Disk) process) {
 	peers := map[string]string{"n0": "n0:1", "n1": "n1:1", "n2": "n2:1"}
-	open := func(id, host string, disk *hook.Disk) process {
+	open := func(id, host string, disk *memdisk.Disk) process {
 		addr := host + ":1"
 		return openProcess(t, chubby.Options{ID: id, Listen: addr, Advertise: addr, Peers: peers, Network: net.Host(host)}, disk)
 	}
-	disk := new(hook.Disk)
-	members := []process{open("n0", "n0", new(hook.Disk)), open("n1", "n1", disk), open("n2", "n2", new(hook.Disk))}
+	disk := new(memdisk.Disk)
+	members := []process{open("n0", "n0", new(memdisk.Disk)), open("n1", "n1", disk), open("n2", "n2", new(memdisk.Disk))}
 	awaitReady(t, members...)
 	must(t, members[0].TransferLeadership(t.Context(), "n0"))
-	return members, disk, func(host string, disk *hook.Disk) process { return open("n1", host, disk) }
+	return members, disk, func(host string, disk *memdisk.Disk) process { return open("n1", host, disk) }
 }
 
 // A node that starts from a copy of a running member's directory stops, also if the members are far apart.

@@ -1,4 +1,4 @@
-package hook
+package memdisk
 
 import (
 	"errors"
@@ -23,7 +23,7 @@ func TestDisk(t *testing.T) {
 	for step := range 1500 {
 		if rng.IntN(50) == 0 {
 			d.Crash()
-			if err := h.Write(true, DiskChange{"t", "x", []byte("x")}); err != ErrDiskGone {
+			if err := h.Write(true, Change{"t", "x", []byte("x")}); err != ErrGone {
 				t.Fatalf("step %d: write after the crash: %v", step, err)
 			}
 			if h, err = d.Open(); err != nil {
@@ -31,15 +31,15 @@ func TestDisk(t *testing.T) {
 			}
 			now = maps.Clone(safe)
 		}
-		var changes []DiskChange
+		var changes []Change
 		for range rng.IntN(5) {
 			k := fmt.Sprintf("%03d", rng.IntN(200))
 			if rng.IntN(3) == 0 {
-				changes = append(changes, DiskChange{"t", k, nil})
+				changes = append(changes, Change{"t", k, nil})
 				delete(now, k)
 			} else {
 				v := fmt.Sprint(step)
-				changes = append(changes, DiskChange{"t", k, []byte(v)})
+				changes = append(changes, Change{"t", k, []byte(v)})
 				now[k] = v
 			}
 		}
@@ -73,10 +73,10 @@ func TestDiskOwner(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := d.Open(); err != ErrDiskInUse {
-		t.Errorf("second open: %v, want ErrDiskInUse", err)
+	if _, err := d.Open(); err != ErrInUse {
+		t.Errorf("second open: %v, want ErrInUse", err)
 	}
-	if err := h.Write(false, DiskChange{"t", "pa", []byte("1")}, DiskChange{"t", "pb", nil}, DiskChange{"t", "q", []byte{}}); err != nil {
+	if err := h.Write(false, Change{"t", "pa", []byte("1")}, Change{"t", "pb", nil}, Change{"t", "q", []byte{}}); err != nil {
 		t.Fatal(err)
 	}
 	if err := errors.Join(h.Close(), h.Close()); err != nil {
@@ -88,8 +88,8 @@ func TestDiskOwner(t *testing.T) {
 		"ends":  func() error { _, _, err := h.Ends("t"); return err },
 		"keys":  func() error { _, err := h.Keys("t", ""); return err },
 	} {
-		if err := f(); err != ErrDiskGone {
-			t.Errorf("%s after close: %v, want ErrDiskGone", name, err)
+		if err := f(); err != ErrGone {
+			t.Errorf("%s after close: %v, want ErrGone", name, err)
 		}
 	}
 	// A process that ends loses nothing that it wrote.
@@ -107,7 +107,7 @@ func TestDiskOwner(t *testing.T) {
 // A crash can come between a write and its answer, and a process can end without taking anything along.
 func TestDiskEnds(t *testing.T) {
 	d := new(Disk)
-	open := func() *DiskHandle {
+	open := func() *Handle {
 		t.Helper()
 		h, err := d.Open()
 		if err != nil {
@@ -115,7 +115,7 @@ func TestDiskEnds(t *testing.T) {
 		}
 		return h
 	}
-	want := func(h *DiskHandle, keys ...string) {
+	want := func(h *Handle, keys ...string) {
 		t.Helper()
 		if got, err := h.Keys("t", ""); err != nil || !slices.Equal(got, keys) {
 			t.Errorf("keys are %v, %v, want %v", got, err, keys)
@@ -124,25 +124,25 @@ func TestDiskEnds(t *testing.T) {
 	for i, sync := range []bool{true, false} {
 		h, crashed := open(), make(chan struct{})
 		d.CrashAfterWrite(func() { close(crashed) })
-		if err := h.Write(sync, DiskChange{"t", fmt.Sprint(i), []byte("x")}); err != ErrDiskGone {
+		if err := h.Write(sync, Change{"t", fmt.Sprint(i), []byte("x")}); err != ErrGone {
 			t.Errorf("the write before the crash, sync %v: %v", sync, err)
 		}
 		<-crashed
 	}
 	h := open()
 	want(h, "0")
-	if err := h.Write(false, DiskChange{"t", "2", []byte("x")}); err != nil {
+	if err := h.Write(false, Change{"t", "2", []byte("x")}); err != nil {
 		t.Fatal(err)
 	}
 	d.Kill()
-	if err := h.Write(true); err != ErrDiskGone {
+	if err := h.Write(true); err != ErrGone {
 		t.Errorf("write of a killed process: %v", err)
 	}
 	h = open()
 	want(h, "0", "2")
 	killed := make(chan struct{})
 	d.KillAfterWrite(func() { close(killed) })
-	if err := h.Write(false, DiskChange{"t", "3", []byte("x")}); err != ErrDiskGone {
+	if err := h.Write(false, Change{"t", "3", []byte("x")}); err != ErrGone {
 		t.Errorf("the write before the end of the process: %v", err)
 	}
 	<-killed
@@ -152,7 +152,7 @@ func TestDiskEnds(t *testing.T) {
 // A memory disk is its own machine: a crash ends a run of it, a close does not.
 func TestDiskBoot(t *testing.T) {
 	d := new(Disk)
-	open := func() *DiskHandle {
+	open := func() *Handle {
 		t.Helper()
 		h, err := d.Open()
 		if err != nil {
