@@ -179,7 +179,7 @@ func TestNoWorkBeginsAfterClose(t *testing.T) {
 		l, err := client.Lock(t.Context(), path)
 		must(t, err)
 		must(t, client.Close())
-		_, err = session.LockOf(l).Run(t.Context(), func(context.Context) error {
+		_, err = session.Unwrap.Lock(l).Run(t.Context(), func(context.Context) error {
 			t.Error("the function runs, although the cell has freed its lock")
 			return nil
 		})

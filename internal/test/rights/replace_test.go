@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/protocol/cell"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
+	"github.com/chubbygo/chubby/internal/session"
 )
 
 var hiddenNames = chubby.ACLNames{Read: "admins"}
@@ -76,7 +76,7 @@ func TestWriterGetsNoChecksum(t *testing.T) {
 		c.createDir("/vault", hiddenNames)
 		c.set("/vault/pin", "1234")
 		query := wire.Query{Kind: wire.QueryHandle, Path: "/vault/pin", Write: true, Principal: principal}
-		a, err := cell.OfClient(writer).Query(t.Context(), query)
+		a, err := session.Unwrap.Client(writer).Cell.Query(t.Context(), query)
 		if stat := a.Entry.Stat; err != nil || stat.Instance == 0 || stat.Checksum != 0 || stat.Size != 0 {
 			t.Errorf("got %+v and %v, want an instance without checksum and size", stat, err)
 		}
