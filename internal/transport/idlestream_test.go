@@ -16,10 +16,10 @@ import (
 )
 
 // lossyNetwork dials connections that can die one at a time, as behind a firewall that forgets them.
-type lossyNetwork struct{ network }
+type lossyNetwork struct{ Network }
 
 func (n lossyNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	c, err := n.network.Dial(ctx, addr)
+	c, err := n.Network.Dial(ctx, addr)
 	if err != nil {
 		return nil, err
 	}

@@ -11,7 +11,7 @@ import (
 
 // lookupFuncOf returns the function that looks up names for a network. It returns nil if the
 // network looks up names itself, as a Network of the program does.
-func lookupFuncOf(n network) dns.LookupFunc {
+func lookupFuncOf(n Network) dns.LookupFunc {
 	switch n := n.(type) {
 	case TCP:
 		return net.DefaultResolver.LookupHost
@@ -25,7 +25,7 @@ func lookupFuncOf(n network) dns.LookupFunc {
 
 // AddrSyntaxOf returns which entries a network takes, where nil means TCP. A network that looks up
 // names itself gets file:/PATH as an address.
-func AddrSyntaxOf(n network) rule.AddrSyntax { return n == nil || lookupFuncOf(n) != nil }
+func AddrSyntaxOf(n Network) rule.AddrSyntax { return n == nil || lookupFuncOf(n) != nil }
 
 // Resolve returns the addresses that addr stands for now; see [dns.Resolver.Resolve].
 func (t *Transport) Resolve(ctx context.Context, addr string) ([]string, error) {

@@ -8,7 +8,7 @@ import (
 
 // A Network of the program may listen on loopback and still be reachable from other machines.
 func TestBoundAddrIsKnownOnlyForPlainTCP(t *testing.T) {
-	listenOn := func(n network) *Transport {
+	listenOn := func(n Network) *Transport {
 		return newTestTransport(t, memnet.New(), "a", func(c *Config) {
 			c.Network, c.Listen, c.Advertise = n, "127.0.0.1:0", ""
 		})
