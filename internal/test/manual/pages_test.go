@@ -185,7 +185,7 @@ func TestPagesCompile(t *testing.T) {
 	}
 	t.Parallel()
 	const module = "github.com/chubbygo/chubby"
-	packages := strings.Fields("bytes cmp context crypto/rand database/sql errors fmt io log log/slog math net net/http os strings sync testing time " +
+	packages := strings.Fields("bytes cmp context crypto/rand database/sql errors fmt io log log/slog math net net/http os os/signal strings sync syscall testing time " +
 		module + " " + module + "/fence " + module + "/fence/sqlfence " + module + "/recipes " + module + "/chubbyhttp " + module + "/chubbytest " +
 		module + "/contrib/witness")
 	list := exec.CommandContext(t.Context(), "go", append([]string{"list", "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}}"}, packages...)...)
