@@ -55,3 +55,29 @@ func TestOldReaderGetsWholeHistory(t *testing.T) {
 		wantHistory(t, reader, "/vault", from, context.DeadlineExceeded, "1", "2")
 	})
 }
+
+// A slow Observe that finds events from while it had no right reads the state once, and then waits again.
+func TestObserveWaitsAgainAfterItsRightReturns(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c guardedCell, reader *chubby.Client, principal string) {
+		c.createDir("/vault", chubby.ACLNames{Read: "ops"})
+		c.set("/acl/ops", principal)
+		c.set("/vault/key", "first")
+		var got []string
+		for e, err := range reader.Observe(within(t, time.Minute), "/vault/key") {
+			if errors.Is(err, context.DeadlineExceeded) {
+				break // Virtual time passes only while the loop waits.
+			}
+			must(t, err)
+			if got = append(got, string(e.Data)); len(got) == 1 {
+				c.set("/acl/ops", "n0")
+				c.set("/vault/key", "hidden")
+				c.set("/vault/key", "last")
+				c.set("/acl/ops", principal)
+				must(t, errOf(reader.Get(t.Context(), "/vault/key")))
+			}
+		}
+		if want := []string{"first", "last"}; !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
