@@ -56,6 +56,34 @@ func TestOldReaderGetsWholeHistory(t *testing.T) {
 	})
 }
 
+// A mirror that resumes above a directory which SetACL has opened must not miss what happened while it was closed.
+func TestResumedWatchLagsAfterSetACL(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c guardedCell, reader *chubby.Client, _ string) {
+		c.set("/app/jobs/deleted", "old")
+		c.set("/app/jobs/kept", "old")
+		for _, path := range []string{"/app/jobs", "/app/jobs/deleted", "/app/jobs/kept"} {
+			c.setACL(path, chubby.ACLNames{Read: "ops"})
+		}
+		from := c.set("/app/jobs/kept", "new")
+		must(t, c.admin.Delete(t.Context(), "/app/jobs/deleted"))
+		wantHistory(t, reader, "/app", from, context.DeadlineExceeded) // still closed
+		running := reader.Watch(within(t, time.Minute), "/app", chubby.WatchOptions{Recursive: true})
+		last := c.set("/app/jobs/kept", "newest")
+
+		c.setACL("/app/jobs", rootNames)
+		wantHistory(t, reader, "/app", from+1, chubby.ErrLagged)       // the deletion
+		wantHistory(t, reader, "/app", last, context.DeadlineExceeded) // that key is still closed
+		c.setACL("/app/jobs/kept", rootNames)
+		wantHistory(t, reader, "/app", last, chubby.ErrLagged)
+
+		for e, err := range running { // However slow its loop is, a running watch continues.
+			if must(t, err); e.Kind == chubby.EventACLChanged {
+				break
+			}
+		}
+	})
+}
+
 // A slow Observe that finds events from while it had no right reads the state once, and then waits again.
 func TestObserveWaitsAgainAfterItsRightReturns(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c guardedCell, reader *chubby.Client, principal string) {
