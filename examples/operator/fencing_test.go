@@ -116,7 +116,8 @@ func billCustomers(f *fleet, workers int, outage bool, wrap wrapFunc) (doubled i
 	return doubled
 }
 
-// With underLeadership, a write that arrives late bills nobody twice. Without it, the same reconciler does.
+// With underLeadership, a write that arrives late bills nobody twice. Without it, the same reconciler does,
+// except after an outage, where RunLeader brings a new token by itself.
 func TestUnderLeadershipFencesOffLateWrite(t *testing.T) {
 	bare := func(_ *chubby.Leadership, r reconcile.Reconciler) reconcile.Func { return r.Reconcile }
 	for _, workers := range []int{1, 8} {
@@ -128,7 +129,10 @@ func TestUnderLeadershipFencesOffLateWrite(t *testing.T) {
 					}
 				})
 				runFleet(t, func(f *fleet) {
-					if billCustomers(f, workers, outage, bare) == 0 {
+					switch doubled := billCustomers(f, workers, outage, bare); {
+					case outage && doubled > 0:
+						f.t.Errorf("%d customers were billed twice after an outage", doubled)
+					case !outage && doubled == 0:
 						f.t.Error("nobody was billed twice without underLeadership, so this case shows nothing")
 					}
 				})
