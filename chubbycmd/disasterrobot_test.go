@@ -155,6 +155,9 @@ func (r *robot) readLogs(report health.Report) (acted bool) {
 		if strings.Contains(condition, "if the cell works") || strings.Contains(condition, "have a quorum") {
 			applies = applies && hasQuorum(report)
 		}
+		if applies && strings.Contains(condition, "and your keys") && !slices.ContainsFunc(r.leaders(), r.hasKeys) {
+			return r.recoverNewest() // the cell is lost, and the line says to try Recover before a backup
+		}
 		if applies {
 			r.took("follow the log")
 			r.startEmpty(m, m.exitErr.Error())

@@ -205,7 +205,7 @@ func diskLacks(n *chubby.Node, want map[string]string) (lacks []string, err erro
 }
 
 // damageText is what every refusal must say: the file, the place, and the cure.
-var damageText = regexp.MustCompile(`corrupt: (log\.db|snap\.db|journal): .*\S.*; if the other members have a quorum, stop the node, move its directory aside .*; otherwise keep the directory`)
+var damageText = regexp.MustCompile(`corrupt: (log\.db|snap\.db|journal): .*\S.*; if the other members have a quorum and your keys, stop the node, move its directory aside .*; otherwise keep the directory`)
 
 // refusal judges the error of an Open of a damaged directory.
 func refusal(err error) error {
