@@ -79,7 +79,7 @@ func (n *Incarnation) shutdown() {
 		// Before the port closes, because other members take a new node at this address as proof
 		// that the old one holds no locks.
 		awaitWork := n.engine.sessions.AbandonAll(rejoin.ErrSessionAbandoned)
-		defer awaitWork() // The next incarnation frees the locks, although their leases may still run.
+		defer awaitWork() // The next incarnation may begin a new cell, in which the locks are free.
 	} else {
 		n.engine.sessions.EndAll()
 	}
