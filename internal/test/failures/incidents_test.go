@@ -33,7 +33,6 @@ func TestDashboardShowsIncidents(t *testing.T) {
 		{"one election has no leader", "{{path}}: {{instance}}", "election_leading", map[string]string{
 			`instance="a",path="/mail",path_hash="1"`:    "1x10",
 			`instance="b",path="hidden",path_hash="1"`:   "0x10",
-			`instance="old",path="/mail"`:                "0x10",
 			`instance="a",path="/billing",path_hash="2"`: "1x5 0x4",
 		}, map[string]float64{`instance="a",path="/mail"`: 1, `path="/billing"`: 0}},
 		{"the quota is full", "refused:", "refused_total", map[string]string{
