@@ -12,8 +12,8 @@ import (
 //	mux.Handle("/chubby/livez", chubbyhttp.Livez(client))
 //
 // Probe it with a duration, as in /chubby/livez?stuck=1m. It responds with 503 if a function of
-// [chubby.Client.RunLeader] is still running that long after its context was cancelled, or for the
-// other kind of [chubby.StoppingLeader], and with 400 if the duration is invalid. Otherwise it
+// [chubby.Client.RunLeader] is still running that long after its context was cancelled, which makes
+// it a [chubby.StoppingLeader]. It responds with 400 if the duration is invalid. Otherwise it
 // responds with 200, also while the cell is unreachable, because restarting the client would not
 // help. The response does not name the election.
 func Livez(client *chubby.Client) http.Handler {
