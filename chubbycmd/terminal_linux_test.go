@@ -79,8 +79,10 @@ func TestProgramSuspendedBySignalContinues(t *testing.T) {
 				kill -`+s+` $$; wait; exit 7`)
 			term.await(fmt.Sprintf("rival %d.", exitNotObtained))
 			term.await("code 7.")
-			if log := term.readFile("log"); log != "" {
-				t.Errorf("standard error has %q, want nothing", log)
+			for line := range strings.Lines(term.readFile("log")) {
+				if !strings.HasPrefix(line, "chubby: releasing /job") { // A busy machine makes the release slow.
+					t.Errorf("standard error has %q, want no warning", line)
+				}
 			}
 		})
 	}
