@@ -121,6 +121,7 @@ func TestSessionCloseWaitsForWork(t *testing.T) {
 			client := cell.Dial()
 			s, err := client.NewSession(t.Context(), chubby.SessionOptions{Lease: time.Minute})
 			must(t, err)
+			must(t, errOf(s.Create(t.Context(), "/here", nil, chubby.CreateOptions{Ephemeral: true}))) // must not delay the next session
 			go func() { _ = s.WithLock(t.Context(), path, d.hold) }()
 			stopping, waiting := d.handOver(t, cell.Node(0).Client, path, func() {
 				if err := s.Close(t.Context()); !errors.Is(err, want) {
