@@ -281,7 +281,51 @@ func TestSemaphoreBound(t *testing.T) {
 	}, noGrace)
 }
 
+// WithPermit holds a permit only while its function runs, and calls no function without a permit.
+func TestWithPermitHoldsPermitForItsFunction(t *testing.T) {
+	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
+		a, b := semaphore(t, cell.Node(0), 1), semaphore(t, cell.Node(1), 1)
+		failure := errors.New("the work has failed")
+		for range 2 {
+			err := a.WithPermit(within(t, time.Minute), func(context.Context, *recipes.Permit) error {
+				err := b.WithPermit(within(t, time.Second), func(context.Context, *recipes.Permit) error { return nil })
+				if !errors.Is(err, context.DeadlineExceeded) {
+					t.Errorf("a second call for the only permit returned %v; want DeadlineExceeded", err)
+				}
+				return failure
+			})
+			if err != failure {
+				t.Errorf("WithPermit returned %v; want the function's error", err)
+			}
+		}
+		if err := a.WithPermit(t.Context(), nil); !errors.Is(err, chubby.ErrBadOptions) {
+			t.Errorf("WithPermit without a function returned %v; want ErrBadOptions", err)
+		}
+	})
+}
+
 func ExampleSemaphore() {
+	node, err := chubby.Open(chubby.Options{}) // a cell of one, in memory
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer node.Close()
+	ctx := context.Background()
+
+	licences, err := recipes.NewSemaphore(node.Client, "/render/licences", 2)
+	if err != nil {
+		log.Fatal(err)
+	}
+	err = licences.WithPermit(ctx, func(ctx context.Context, p *recipes.Permit) error {
+		// ctx ends if the permit is lost. IfHolds refuses a write that arrives after that.
+		_, err := node.Set(ctx, "/render/log", []byte("frame 1"), chubby.IfHolds(p.Sequencer()))
+		return err
+	})
+	fmt.Println("rendered:", err == nil)
+	// Output: rendered: true
+}
+
+func ExampleSemaphore_Acquire() {
 	node, err := chubby.Open(chubby.Options{}) // a cell of one, in memory
 	if err != nil {
 		log.Fatal(err)

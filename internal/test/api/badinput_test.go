@@ -142,6 +142,9 @@ func (b *badInput) pathCalls(path string) map[string]func(ctx context.Context) e
 			_, err := n.OpenHandle(ctx, path, chubby.HandleOptions{Write: true, Create: true})
 			return err
 		},
+		"TryWithLock": func(ctx context.Context) error {
+			return n.TryWithLock(ctx, path, func(context.Context, *chubby.Lock) error { return nil })
+		},
 		"Locks": func(ctx context.Context) error {
 			for _, err := range n.Locks(ctx, path) {
 				return err

@@ -116,6 +116,8 @@ func TestACLs(t *testing.T) {
 			denied("Lock", "write", "/readable/lock", err)
 			_, err = c.TryRLock(ctx, "/readable/f")
 			denied("TryRLock", "write", "/readable/f", err)
+			err = c.TryWithLock(ctx, "/readable/f", func(context.Context, *chubby.Lock) error { return nil })
+			denied("TryWithLock", "write", "/readable/f", err)
 			_, err = c.Campaign(ctx, "/readable/leader", nil)
 			denied("Campaign", "write", "/readable/leader", err)
 			_, err = c.Txn(ctx, chubby.Txn{Then: []chubby.Op{chubby.OpGet("/secret/f")}})

@@ -124,8 +124,8 @@ func TestErrorsMatchOneContextError(t *testing.T) {
 	}
 }
 
-// WithLock and Locker.Run return ErrLockLost when the lock is lost, even if the callback returns
-// only its context's error.
+// Calls that run a function under a lock return ErrLockLost when the lock is lost, even if the
+// function returns only its context's error.
 func TestWithLockReportsLostLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 1)
@@ -144,6 +144,14 @@ func TestWithLockReportsLostLock(t *testing.T) {
 			}
 		}
 		check("WithLock", client.WithLock(t.Context(), "/a", func(ctx context.Context, _ *chubby.Lock) error {
+			return work(ctx)
+		}))
+		check("TryWithLock", client.TryWithLock(t.Context(), "/try", func(ctx context.Context, _ *chubby.Lock) error {
+			return work(ctx)
+		}))
+		seats, err := recipes.NewSemaphore(client, "/seats", 1)
+		noErr(t, err)
+		check("WithPermit", seats.WithPermit(t.Context(), func(ctx context.Context, _ *recipes.Permit) error {
 			return work(ctx)
 		}))
 		check("WithLock and Unlock", client.WithLock(t.Context(), "/b", func(ctx context.Context, l *chubby.Lock) error {

@@ -75,8 +75,17 @@ func TestCloseWaitsForWork(t *testing.T) {
 		run  func(context.Context, *chubby.Client, *drainer)
 	}
 	for name, c := range map[string]call{
-		"RunLeader": {path, func(ctx context.Context, c *chubby.Client, d *drainer) { _ = c.RunLeader(ctx, path, nil, d.lead) }},
-		"WithLock":  {path, func(ctx context.Context, c *chubby.Client, d *drainer) { _ = c.WithLock(ctx, path, d.hold) }},
+		"RunLeader":   {path, func(ctx context.Context, c *chubby.Client, d *drainer) { _ = c.RunLeader(ctx, path, nil, d.lead) }},
+		"WithLock":    {path, func(ctx context.Context, c *chubby.Client, d *drainer) { _ = c.WithLock(ctx, path, d.hold) }},
+		"TryWithLock": {path, func(ctx context.Context, c *chubby.Client, d *drainer) { _ = c.TryWithLock(ctx, path, d.hold) }},
+		"Session.TryWithLock": {path, func(ctx context.Context, c *chubby.Client, d *drainer) {
+			s, _ := c.NewSession(ctx, chubby.SessionOptions{})
+			_ = s.TryWithLock(ctx, path, d.hold)
+		}},
+		"WithPermit": {"/seats/permit/0", func(ctx context.Context, c *chubby.Client, d *drainer) {
+			seats, _ := recipes.NewSemaphore(c, "/seats", 1)
+			_ = seats.WithPermit(ctx, func(ctx context.Context, _ *recipes.Permit) error { return d.run(ctx) })
+		}},
 		"Locker": {"/jobs/a", func(ctx context.Context, c *chubby.Client, d *drainer) {
 			locker, _ := recipes.NewLocker[*chubby.Lock](c, "/jobs", time.Hour)
 			_, _ = locker.Run(ctx, "a", d.run)

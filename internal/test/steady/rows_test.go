@@ -136,6 +136,9 @@ var rows = []row{
 				errOf(x.Set(ctx, "/data/file", nil, chubby.IfHolds(l.Sequencer()))))
 		})
 	}},
+	{name: "TryWithLock", call: func(x turn) error {
+		return x.TryWithLock(x, x.path, func(context.Context, *chubby.Lock) error { return nil })
+	}},
 	{name: "LockInfo", call: func(x turn) error {
 		return errors.Join(errOf(x.LockInfo(x, "/held")), readFirst(x.Locks(x, "/")), readFirst(x.DelayedLocks(x, "/")))
 	}},
@@ -266,7 +269,8 @@ var rows = []row{
 		return must(must(recipes.NewSemaphore(x.Client, x.path, 3)).TryAcquire(x)).Release(x)
 	}},
 	{name: "Semaphore", maxRate: 20, call: func(x turn) error {
-		return must(must(recipes.NewSemaphore(x.Client, "/load/seats", 3)).Acquire(x)).Release(x)
+		seats := must(recipes.NewSemaphore(x.Client, "/load/seats", 3))
+		return seats.WithPermit(x, func(context.Context, *recipes.Permit) error { return nil })
 	}},
 	{name: "Barrier", call: func(x turn) error {
 		b := must(recipes.NewBarrier(x.Client, x.path))
