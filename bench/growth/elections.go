@@ -24,6 +24,8 @@ type electionPlan struct {
 	// with a Priority writes again after 5 s.
 	quiet time.Duration
 	limit time.Duration // for all phases of one size
+	// heartbeat is the HeartbeatTimeout, or 0 for the default. A cell takes several of them to bootstrap and to close.
+	heartbeat time.Duration
 }
 
 // electionCosts are the costs of all replicas together.
@@ -56,7 +58,7 @@ func (p electionPlan) run(ctx context.Context, out io.Writer) error {
 func (p electionPlan) measure(ctx context.Context, size int, opts []chubby.LockOption) (costs electionCosts, err error) {
 	ctx, cancel := context.WithTimeout(ctx, p.limit)
 	defer cancel()
-	s := &service{elections: size, opts: opts, failed: make(chan error, 1)}
+	s := &service{heartbeat: p.heartbeat, elections: size, opts: opts, failed: make(chan error, 1)}
 	defer s.close()
 	if err := s.open(ctx); err != nil {
 		return costs, err

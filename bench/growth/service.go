@@ -17,6 +17,7 @@ const replicaCount = 3
 
 // service is a cell of replicas without disks, each of which is a candidate in every election.
 type service struct {
+	heartbeat time.Duration
 	elections int
 	opts      []chubby.LockOption
 
@@ -48,7 +49,7 @@ func (s *service) open(ctx context.Context) error {
 			ID: fmt.Sprint("n", i), Listen: addr, Join: addrs, Expect: replicaCount,
 			// All replicas share the processors of one machine. Long timeouts keep the resulting delays
 			// from causing failovers of their own.
-			HeartbeatTimeout: 5 * time.Second, SessionLease: time.Minute,
+			HeartbeatTimeout: s.heartbeat, SessionLease: time.Minute,
 		})
 		if err != nil {
 			return err
