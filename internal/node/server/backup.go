@@ -43,14 +43,6 @@ func (s *backupSource) firstPart(ctx context.Context) (part []byte, more bool, e
 	if err != nil {
 		return nil, false, err
 	}
-	// The client verifies a backup before it keeps it, so the backup must have a format that the
-	// client can read.
-	root, err = root.AtLevel(s.conn.featureLevel)
-	if err != nil {
-		return nil, false, fmt.Errorf("%w: this client has an older release, and could not read the backup: %w; "+
-			"upgrade the client",
-			fault.ErrConflict, err)
-	}
 	r, w := io.Pipe()
 	if !node.TryGo(func() { _ = w.CloseWithError(epoch.Write(node.Life(), w, root)) }) {
 		return nil, false, node.StopCause()
