@@ -26,13 +26,13 @@ var (
 	valueKey   = []byte("value")
 )
 
-func openFile(path string) (Register, error) {
+func openFile(ctx context.Context, path string) (Register, error) {
 	host, err := os.Hostname()
 	if err != nil {
 		return nil, err
 	}
 	f := &fileRegister{path, host}
-	err = f.withDatabase(context.Background(), func(db *bbolt.DB) error {
+	err = f.withDatabase(ctx, func(db *bbolt.DB) error {
 		return db.Update(func(tx *bbolt.Tx) error {
 			b, err := tx.CreateBucketIfNotExists(bucketName)
 			if err != nil || b.Get(hostKey) != nil {
@@ -44,7 +44,7 @@ func openFile(path string) (Register, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, _, err = f.Load(context.Background())
+	_, _, err = f.Load(ctx)
 	return f, err
 }
 

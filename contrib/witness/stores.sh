@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the registers with real stores: ./contrib/witness/stores.sh [minio] [seaweedfs] [kubernetes]
+# Tests witnesses and mirrors with real stores: ./contrib/witness/stores.sh [minio] [seaweedfs] [kubernetes]
 # It takes these programs on PATH: minio; weed; etcd, kube-apiserver, openssl and curl. All are in conda-forge: minio-server, seaweedfs,
 # etcd, kubernetes-server. SQL databases are tested by: go -C examples/sql test -v -run 'TestSQLWitnessPassesConformance$' .
 # MinIO before RELEASE.2025-09-06T17-38-46Z fails the test: it accepts If-Match for a missing object.
@@ -15,7 +15,10 @@ await() { # repeats a command until it succeeds
 	tail -n 20 "$dir"/*.log
 	return 1
 }
-check() { "$dir/witness.test" -test.v -test.run 'TestRealStorePassesConformance$' -store "$1" || { tail -n 20 "$dir"/*.log; return 1; }; }
+check() { # takes the URL of a witness, and that of a mirror if it differs
+	"$dir/witness.test" -test.v -test.run 'TestReal(Store|Mirror)PassesConformance$' -store "$1" -mirror "${2:-$1}" ||
+		{ tail -n 20 "$dir"/*.log; return 1; }
+}
 go test -c -o "$dir/witness.test" ./contrib/witness
 export AWS_ACCESS_KEY_ID=chubby AWS_SECRET_ACCESS_KEY=chubby-test
 
@@ -53,14 +56,16 @@ kubernetes() {
 	# The rights are those that the documentation of kubewitness names, and no others.
 	api /apis/rbac.authorization.k8s.io/v1/namespaces/default/roles --data-binary @- >/dev/null <<-END
 		metadata: {name: witness}
-		$(sed -n 's|^//	\(rules:\)|\1|p; s|^//	\(- {apiGroups\)|\1|p' contrib/witness/kubewitness/kubewitness.go)
+		rules:
+		$(sed -n 's|^//	\(- {apiGroups\)|\1|p' contrib/witness/kubewitness/kubewitness.go)
 	END
 	api /apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings --data-binary @- >/dev/null <<-END
 		metadata: {name: witness}
 		roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: witness}
 		subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: pod}]
 	END
-	check "kubernetes://default/orders-witness?server=$server&token-file=$dir/token&ca-file=$dir/certs/apiserver.crt"
+	local settings="server=$server&token-file=$dir/token&ca-file=$dir/certs/apiserver.crt"
+	check "kubernetes://default/orders-witness?$settings" "kubernetes://default/orders?$settings"
 }
 
 for store in "${@:-minio}"; do port=$((port + 10)); "$store"; done

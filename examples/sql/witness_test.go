@@ -33,6 +33,13 @@ func TestSQLWitnessPassesConformance(t *testing.T) {
 			}
 			witnesstest.Test(t, open("orders"))
 			witnesstest.Test(t, open("orders-2")) // another cell in the same table
+			witnesstest.TestMirror(t, func() witnesstest.Mirror { // it may have the name of a witness
+				m, err := sqlwitness.NewMirror(d.open(t), "orders")
+				if err != nil {
+					t.Fatal(err)
+				}
+				return m
+			}, 1<<20, 256<<20+1)
 			// Also test through a proxy that randomly breaks connections.
 			switch name {
 			case "postgres":

@@ -1,4 +1,5 @@
-// Package witnesstest shows whether a register may be the witness of a cell.
+// Package witnesstest shows whether a register may be the witness of a cell. [TestMirror] does the
+// same for a mirror.
 //
 //	func TestRegister(t *testing.T) {
 //		witnesstest.Test(t, func() witnesstest.Register { return newClient(t) })

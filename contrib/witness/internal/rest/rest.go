@@ -2,7 +2,7 @@
 package rest
 
 import (
-	"errors"
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -13,9 +13,16 @@ import (
 	"unicode"
 )
 
-// bodyBytesMax limits the body of a response. A register's value has less than 1 KiB, and
-// Kubernetes adds its own fields.
+// bodyBytesMax is the default limit for the body of a response. A witness's value has less than
+// 1 KiB, and Kubernetes adds its own fields.
 const bodyBytesMax = 64 << 10
+
+type bodyLimitKey struct{}
+
+// WithBodyLimit returns a context whose requests accept a response of this size, as a mirror needs.
+func WithBodyLimit(ctx context.Context, bytesMax int) context.Context {
+	return context.WithValue(ctx, bodyLimitKey{}, bytesMax)
+}
 
 // Answer is an HTTP response whose body has been read.
 type Answer struct {
@@ -85,12 +92,16 @@ func Do(c *http.Client, q *http.Request) (*Answer, error) {
 		return nil, err
 	}
 	defer r.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(r.Body, bodyBytesMax+1))
+	limit, ok := q.Context().Value(bodyLimitKey{}).(int)
+	if !ok {
+		limit = bodyBytesMax
+	}
+	body, err := io.ReadAll(io.LimitReader(r.Body, int64(limit)+1))
 	if err != nil {
 		return nil, fmt.Errorf("%s %s: %w", q.Method, q.URL.Redacted(), err)
 	}
-	if len(body) > bodyBytesMax {
-		err := errors.New("the answer has more than 64 KiB, so it is not a register's; correct the address")
+	if len(body) > limit {
+		err := fmt.Errorf("the answer has more than %d KiB, so it is not a register's; correct the address", limit>>10)
 		return nil, fmt.Errorf("%s %s: %w", q.Method, q.URL.Redacted(), err)
 	}
 	return &Answer{r.StatusCode, r.Header, body}, nil

@@ -1,0 +1,112 @@
+package witness
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"strings"
+	"sync"
+
+	"github.com/chubbygo/chubby/contrib/witness/internal/rest"
+	"github.com/chubbygo/chubby/contrib/witness/internal/values"
+)
+
+// Mirror is a [github.com/chubbygo/chubby.Mirror] that has a name for logs.
+type Mirror interface {
+	Load(ctx context.Context, name string) (value []byte, version string, err error)
+	Swap(ctx context.Context, name, version string, value []byte) error
+	String() string
+}
+
+// These limits leave room for each suffix in every store.
+const (
+	lastPartBytesMax = 253 - values.SuffixBytesMax  // a ConfigMap's name; a file's name may have 255 bytes
+	nameBytesMax     = 1024 - values.SuffixBytesMax // a key in S3
+)
+
+// OpenMirror returns the mirror at a URL, which has the same form as for [Open]. Each value is an
+// object, a ConfigMap or a file, whose name is that in the URL with a suffix: s3://cells/orders has
+// the objects orders.head, orders.copy and orders.changes. So a witness may have the same URL.
+//
+// A value may have 256 MiB, or 1 MiB in a ConfigMap. Swap refuses a larger value, and the stored
+// value stays.
+//
+// OpenMirror connects to nothing, and creates nothing but a file. Its errors never repeat the URL.
+func OpenMirror(text string) (Mirror, error) {
+	m, err := openMirror(text)
+	if err != nil {
+		return nil, fmt.Errorf("mirror: %w", err)
+	}
+	return m, nil
+}
+
+func openMirror(text string) (Mirror, error) {
+	p, err := parseURL(text, mirrorAdvice)
+	if err != nil {
+		return nil, err
+	}
+	if len(path.Base(p.name)) > lastPartBytesMax || len(p.name) > nameBytesMax {
+		return nil, fmt.Errorf("shorten the name to %d bytes, because the mirror adds suffixes", lastPartBytesMax)
+	}
+	if strings.HasSuffix(p.name, "/") {
+		return nil, errors.New("end the name without a slash")
+	}
+	if err := values.CheckMirrorName(p.name); err != nil {
+		return nil, err
+	}
+	m := &mirror{place: p}
+	// Opening one value checks the settings of all.
+	head, err := m.openRegister(context.Background(), "head")
+	if err != nil {
+		return nil, err
+	}
+	m.description = strings.TrimSuffix(head.String(), ".head")
+	return m, nil
+}
+
+// mirror keeps each value in a register of its own.
+type mirror struct {
+	place       *place
+	description string
+	registers   sync.Map // a Register for each name of a value, of which a cell has three
+}
+
+func (m *mirror) String() string { return m.description }
+
+func (m *mirror) Load(ctx context.Context, name string) (value []byte, version string, err error) {
+	r, err := m.openRegister(ctx, name)
+	if err != nil {
+		return nil, "", err
+	}
+	return r.Load(rest.WithBodyLimit(ctx, values.BytesMax))
+}
+
+func (m *mirror) Swap(ctx context.Context, name, version string, value []byte) error {
+	r, err := m.openRegister(ctx, name)
+	if err != nil {
+		return err
+	}
+	if err := values.CheckSize(value); err != nil {
+		return fmt.Errorf("write %v: %w", r, err)
+	}
+	// A write can read the old value, and Kubernetes responds with the new one.
+	return r.Swap(rest.WithBodyLimit(ctx, values.BytesMax), version, value)
+}
+
+// openRegister returns the register of a value, which it opens at the first call.
+func (m *mirror) openRegister(ctx context.Context, name string) (Register, error) {
+	if r, ok := m.registers.Load(name); ok {
+		return r.(Register), nil
+	}
+	fullName, err := values.Name(m.place.name, name)
+	if err != nil {
+		return nil, err
+	}
+	opened, err := m.place.open(ctx, fullName)
+	if err != nil {
+		return nil, err
+	}
+	r, _ := m.registers.LoadOrStore(name, opened)
+	return r.(Register), nil
+}

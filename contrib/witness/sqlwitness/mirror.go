@@ -1,0 +1,154 @@
+package sqlwitness
+
+import (
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"encoding/hex"
+	"fmt"
+	"regexp"
+	"sync/atomic"
+
+	"github.com/chubbygo/chubby/contrib/witness/internal/values"
+)
+
+// PostgreSQL logs the text of each statement that fails, but not its parameters. So a mirror's writes
+// have parameters, in the syntax that PostgreSQL and SQLite share. SQLite numbers the parameters in
+// the order of their appearance.
+const (
+	insertWithParametersSQL = `INSERT INTO chubby_witness (version, content, name) VALUES ($1, $2, $3)`
+	updateWithParametersSQL = `UPDATE chubby_witness SET version = $1, content = $2 WHERE name = $3 AND version = $4`
+)
+
+// isMySQLSQL works in every database, and only MySQL and MariaDB execute its comment.
+const isMySQLSQL = `SELECT 0 /*! + 1 */`
+
+// Mirror is a [github.com/chubbygo/chubby.Mirror] in the table of [Schema]. Make one with
+// [NewMirror]. Its methods may be called by several goroutines.
+//
+// What the package's documentation says about durability and pools holds for a mirror too. All its
+// rows share one reserved connection.
+//
+// The rows contain the cell's data. In PostgreSQL the data is a parameter, so it stays out of the log
+// of failed statements. If the server also logs slow statements or all statements, set
+// log_parameter_max_length to 0 for the mirror's role. Do not use pgx's simple protocol, which puts
+// parameters into the text. Behind PgBouncer in transaction mode, lib/pq needs binary_parameters=yes.
+// In MySQL and MariaDB, the general, slow and binary logs contain the data.
+//
+// A value may have 256 MiB. MySQL and MariaDB take half of max_allowed_packet, because the content is
+// hexadecimal, and only 32 KiB if the column has the type TEXT. Swap refuses a larger value with an
+// error that names the fix, and the stored value stays.
+type Mirror struct {
+	base    *Register            // has the mirror's name, and the connection of all rows
+	isMySQL atomic.Pointer[bool] // nil until the database has said so
+	limits  mysqlLimits
+}
+
+// NewMirror returns the mirror with this name. Each value is a row whose name has a suffix: "orders"
+// has the rows orders.head, orders.copy and orders.changes. So a witness may have the same name.
+// Cells that share a table need different names. NewMirror connects to nothing.
+func NewMirror(db *sql.DB, name string) (*Mirror, error) {
+	const nameBytesMax = 64 - values.SuffixBytesMax
+	base, err := New(db, name)
+	if err != nil || len(name) > nameBytesMax {
+		return nil, fmt.Errorf("sqlwitness: name %q: use 1 to %d small letters, digits, \".\", \"_\" and \"-\"",
+			name, nameBytesMax)
+	}
+	if err := values.CheckMirrorName(name); err != nil {
+		return nil, fmt.Errorf("sqlwitness: name %q: %w", name, err)
+	}
+	return &Mirror{base: base}, nil
+}
+
+// String names the mirror, for logs.
+func (m *Mirror) String() string { return m.base.String() }
+
+// Load returns the value with this name, and its version.
+func (m *Mirror) Load(ctx context.Context, name string) (value []byte, version string, err error) {
+	row, err := m.findRow(name)
+	if err != nil {
+		return nil, "", err
+	}
+	content, version, err := row.readRow(ctx)
+	if err != nil || version == "" && content == "" {
+		return nil, "", err
+	}
+	if value, err = hex.DecodeString(content); err != nil {
+		// The cell recognizes a damaged value, and needs its version to replace it.
+		return []byte(content), version, nil
+	}
+	return value, version, nil
+}
+
+// Swap is like [Register.Swap] for the value with this name.
+func (m *Mirror) Swap(ctx context.Context, name, version string, value []byte) error {
+	row, err := m.findRow(name)
+	if err != nil {
+		return err
+	}
+	if err := values.CheckSize(value); err != nil {
+		return fmt.Errorf("row %s of chubby_witness: %w", row.name, err)
+	}
+	isMySQL, err := m.detectMySQL(ctx)
+	if err != nil {
+		return err
+	}
+	if isMySQL {
+		if err := m.limits.checkValue(ctx, row, len(value)); err != nil {
+			return err
+		}
+		// Parameters would cost a round trip here, and keep nothing out of a log.
+		return hideContent(row.Swap(ctx, version, value))
+	}
+	statement, args := insertWithParametersSQL, []any{rand.Text(), hex.EncodeToString(value), row.name}
+	if version != "" {
+		statement, args = updateWithParametersSQL, append(args, version)
+	}
+	return hideContent(row.writeRow(ctx, statement, args...))
+}
+
+// Close is like [Register.Close].
+func (m *Mirror) Close() error { return m.base.Close() }
+
+// findRow returns the register of the value with this name.
+func (m *Mirror) findRow(name string) (*Register, error) {
+	rowName, err := values.Name(m.base.name, name)
+	if err != nil {
+		return nil, fmt.Errorf("sqlwitness: %w", err)
+	}
+	return &Register{db: m.base.db, name: rowName, reservedConn: m.base.reservedConn}, nil
+}
+
+// detectMySQL reports whether the database is MySQL or MariaDB. It asks until it has one response.
+func (m *Mirror) detectMySQL(ctx context.Context) (bool, error) {
+	if known := m.isMySQL.Load(); known != nil {
+		return *known, nil
+	}
+	var isMySQL bool
+	err := m.base.runStatement(ctx, func(c querier) error { return c.QueryRowContext(ctx, isMySQLSQL).Scan(&isMySQL) })
+	if err != nil {
+		return false, tableError(err)
+	}
+	m.isMySQL.Store(&isMySQL)
+	return isMySQL, nil
+}
+
+// contentPattern matches the content of a row, or a piece of it, in an error's text.
+var contentPattern = regexp.MustCompile(`[0-9a-f]{16,}`)
+
+// hideContent removes the cell's data from the text of err, because servers, proxies and drivers can
+// quote a statement or its parameters.
+func hideContent(err error) error {
+	if err == nil {
+		return nil
+	}
+	return redactedError{contentPattern.ReplaceAllString(err.Error(), "..."), err}
+}
+
+type redactedError struct {
+	text  string
+	cause error
+}
+
+func (e redactedError) Error() string { return e.text }
+func (e redactedError) Unwrap() error { return e.cause }
