@@ -1,6 +1,7 @@
 package celltest
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
