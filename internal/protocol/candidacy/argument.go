@@ -94,3 +94,7 @@ package candidacy
 // invitation and the candidate's own registration can move it further, so their changes are never
 // skipped. The leader's confirmation can too, so a candidate skips nothing while only that keeps
 // its registration new.
+//
+// Starting n candidates still costs at least n², because each one gets every event and reads all
+// registrations at least once. Less would need somebody to publish the head of the order, and
+// candidates of the last release do not.
