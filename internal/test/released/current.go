@@ -12,12 +12,12 @@ import (
 //
 // It returns none if equal fingerprints may hide a difference: if the checkout differs from HEAD,
 // or if test data or the examples' shared packages have changed since release. A fingerprint
-// covers only the code in the test's own package.
+// covers only the code in the test's own package. Added files do not count, because they hide nothing.
 func findCurrentTests(release string) (map[fingerprint]bool, error) {
 	s := &selection{wanted: regexp.MustCompile(""), seen: make(map[fingerprint]bool)}
 	for _, args := range [][]string{
 		{"HEAD"},
-		{release, "--", "*testdata/*", "examples/internal"},
+		{"--no-renames", "--diff-filter=a", release, "--", "*testdata/*", "examples/internal"},
 	} {
 		cmd := exec.Command("git", append([]string{"diff", "--name-only"}, args...)...)
 		cmd.Stderr = os.Stderr
@@ -26,7 +26,7 @@ func findCurrentTests(release string) (map[fingerprint]bool, error) {
 			return nil, fmt.Errorf("%v: %w", cmd, err)
 		}
 		if len(files) > 0 {
-			fmt.Printf("unchanged tests run too, because these files differ from %s:\n%s", args[0], files)
+			fmt.Printf("unchanged tests run too, because these files have changed:\n%s", files)
 			return s.seen, nil
 		}
 	}

@@ -33,6 +33,7 @@ func TestReleasedTestRunsUnlessCheckoutHasItUnchanged(t *testing.T) {
 		{"one test changes", "a_test.go", weakened, true, 1},
 		{"the change is not committed", "a_test.go", weakened, false, 2},
 		{"test data changes", "testdata/golden", "new", true, 2},
+		{"test data is added", "testdata/more", "new", true, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Chdir(t.TempDir())
