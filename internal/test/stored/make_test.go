@@ -6,15 +6,17 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/session"
 )
 
 var makeIn = flag.String("make", "", "write golden data into this new `directory`")
 
-// TestMakeGolden wrote testdata/golden/level5, whose README says how. It is skipped without -make.
+// TestMakeGolden wrote testdata/golden/level6, whose README says how. It is skipped without -make.
 func TestMakeGolden(t *testing.T) {
 	if *makeIn == "" {
 		t.Skip("the files are made once")
@@ -109,24 +111,37 @@ func fill(t *testing.T, p *pair, c *chubby.Client, dir string) {
 	held, err := c.Lock(ctx, dir+"/lock", chubby.LockDelay(lockDelay))
 	must(t, err)
 	do(c.Set(ctx, dir+"/tokens/held", []byte(held.Sequencer().String())))
-	// Below level 6, a campaign without a value empties its key. A replay must do so too.
+	// A campaign without a value empties its key only below level 6. A replay must do the same.
 	do(c.Set(ctx, dir+"/emptied", []byte("data")))
 	do(c.Campaign(ctx, dir+"/emptied", nil))
 	do(c.Campaign(ctx, dir+"/election", []byte("owner:80")))
+	resigned, err := c.Campaign(ctx, dir+"/published", []byte("first"))
+	must(t, err)
+	must(t, resigned.Publish(ctx, []byte("second")))
+	must(t, resigned.Resign(ctx))
+	regranted, err := c.Lock(ctx, dir+"/regranted")
+	must(t, err)
+	do(session.Unwrap.Lock(regranted).Regrant(ctx))
+	do(c.Set(ctx, dir+"/default", []byte("data")))
+	s, err := c.NewSession(ctx, chubby.SessionOptions{Lease: lease * 2 / 3}) // It ends before the waiter's.
+	must(t, err)
+	do(s.Campaign(ctx, dir+"/default", nil, chubby.LockDelay(time.Second)))
 
 	other := p.dial("other-" + dir[1:])
 	do(c.RLock(ctx, dir+"/shared"))
 	do(other.RLock(ctx, dir+"/shared"))
-	done := make(chan struct{})
-	t.Cleanup(func() { <-done })
-	go func() {
-		defer close(done)
-		_, _ = other.Lock(t.Context(), dir+"/lock") // It waits until the test ends.
-	}()
-	await(t, "a waiter", time.Minute, func() bool {
-		l, err := c.LockInfo(ctx, dir+"/lock")
-		return err == nil && l.Waiters == 1
+	var waiting sync.WaitGroup // until the test ends
+	t.Cleanup(waiting.Wait)
+	waiting.Go(func() { _, _ = other.Lock(t.Context(), dir+"/lock") })
+	waiting.Go(func() {
+		_, _ = other.Campaign(t.Context(), dir+"/default", []byte("host"), session.DefaultValue[chubby.LockOption]())
 	})
+	for _, path := range []string{dir + "/lock", dir + "/default"} {
+		await(t, "a waiter at "+path, time.Minute, func() bool {
+			l, err := c.LockInfo(ctx, path)
+			return err == nil && l.Waiters == 1
+		})
+	}
 }
 
 // loseLock leaves a lock in its lock-delay.

@@ -23,32 +23,46 @@ import (
 	"github.com/chubbygo/chubby/internal/test/inspect"
 )
 
-const level5 = "../../../testdata/golden/level5"
+// golden names the files that one release wrote.
+type golden string
 
-func readGolden(t *testing.T, name string) []byte {
+const level5, level6 golden = "level5", "level6"
+
+// withEachSet runs f in a bubble for the files of each release.
+func withEachSet(t *testing.T, f func(*testing.T, golden)) {
+	for _, g := range []golden{level5, level6} {
+		t.Run(string(g), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { f(t, g) }) })
+	}
+}
+
+func (g golden) path(name string) string {
+	return filepath.Join("../../../testdata/golden", string(g), name)
+}
+
+func (g golden) read(t *testing.T, name string) []byte {
 	t.Helper()
-	b, err := os.ReadFile(filepath.Join(level5, name))
+	b, err := os.ReadFile(g.path(name))
 	must(t, err)
 	return b
 }
 
 // unpackPair returns the golden pair with its register, and with these directories.
-func unpackPair(t *testing.T, ids ...string) *pair {
+func (g golden) unpackPair(t *testing.T, ids ...string) *pair {
 	p := newPair(t)
-	must(t, p.register.Swap(t.Context(), "", readGolden(t, "register")))
+	must(t, p.register.Swap(t.Context(), "", g.read(t, "register")))
 	for _, id := range ids {
-		Unpack(t, filepath.Join(level5, id), p.dirs[id])
+		Unpack(t, g.path(id), p.dirs[id])
 	}
 	return p
 }
 
 // The node that crashed opens with every key, lock, list and session, and leads by the witness's vote.
 // The node that was closed catches up, and has all of that too.
-func TestLevel5DirectoriesOpenWhole(t *testing.T) {
+func TestGoldenDirectoriesOpenWhole(t *testing.T) {
 	for _, pages := range []int{4 << 10, 16 << 10} {
 		t.Run(fmt.Sprint("pages=", pages), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				p := unpackPair(t, "a", "b")
+			withEachSet(t, func(t *testing.T, g golden) {
+				p := g.unpackPair(t, "a", "b")
 				for _, dir := range p.dirs {
 					files, err := filepath.Glob(filepath.Join(dir, "*.db*"))
 					if err != nil || len(files) != 3 {
@@ -65,7 +79,7 @@ func TestLevel5DirectoriesOpenWhole(t *testing.T) {
 					t.Fatalf("a's log.db has %d of over %d entries, want at least 20 only in the journal", moved, all)
 				}
 
-				want := atLevel6(string(readGolden(t, "a.txt")))
+				want := atLevel6(string(g.read(t, "a.txt")))
 				check := func(n *chubby.Node) {
 					t.Helper()
 					must(t, n.WaitReady(within(t, time.Minute)))
@@ -89,9 +103,9 @@ func TestLevel5DirectoriesOpenWhole(t *testing.T) {
 }
 
 // The stored leases, lock-delays and TTLs run out, and none of them early.
-func TestLevel5TimesRunOut(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n, began := unpackPair(t, "a").open("a"), time.Now()
+func TestGoldenTimesRunOut(t *testing.T) {
+	withEachSet(t, func(t *testing.T, g golden) {
+		n, began := g.unpackPair(t, "a").open("a"), time.Now()
 		ctx := within(t, time.Hour)
 		isMissing := func(path string) bool {
 			_, err := n.Get(ctx, path)
@@ -122,11 +136,31 @@ func TestLevel5TimesRunOut(t *testing.T) {
 	})
 }
 
+// The stored marks of level 6 still tell a leader's value from data, and a default value from a chosen one.
+func TestGoldenCampaignsReplaceOnlyValuesOfLeaders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, ctx := level6.unpackPair(t, "a").open("a"), within(t, time.Minute)
+		for _, dir := range parts {
+			await(t, "the waiter's grant", lease, func() bool {
+				l, err := n.LockInfo(ctx, dir+"/default")
+				return err == nil && len(l.Holders) == 1 && l.Waiters == 0
+			})
+			_, err := n.Campaign(ctx, dir+"/published", nil)
+			must(t, err)
+			for path, want := range map[string]string{dir + "/default": "data", dir + "/published": ""} {
+				if e, err := n.Get(ctx, path); err != nil || string(e.Data) != want {
+					t.Errorf("%s: got %q and %v, want %q", path, e.Data, err, want)
+				}
+			}
+		}
+	})
+}
+
 // The register keeps the node that lacks a write from leading, and from being recovered by mistake.
 // With consent, the recovered node has all its permanent keys.
-func TestLevel5RegisterStopsStaleNode(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := unpackPair(t, "b")
+func TestGoldenRegisterStopsStaleNode(t *testing.T) {
+	withEachSet(t, func(t *testing.T, g golden) {
+		p := g.unpackPair(t, "b")
 		b := p.open("b")
 		if err := b.WaitReady(within(t, 20*time.Second)); err == nil {
 			t.Fatal("b leads, although the register names only a")
@@ -142,15 +176,15 @@ func TestLevel5RegisterStopsStaleNode(t *testing.T) {
 		}
 		o.LoseWrites = true
 		must(t, chubby.RecoverWith(p.dirs["b"], o))
-		checkNewEpoch(t, p.open("b"), "b.txt")
+		g.checkNewEpoch(t, p.open("b"), "b.txt")
 	})
 }
 
 // The backup reads without loss, and restores every permanent key with its TTL and its lists.
-func TestLevel5BackupRestoresWhole(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+func TestGoldenBackupRestoresWhole(t *testing.T) {
+	withEachSet(t, func(t *testing.T, g golden) {
 		// A restore drops the sessions, locks and ephemeral keys, so only the bytes show that they were read.
-		snapshot, err := io.ReadAll(backup.NewReader(bytes.NewReader(readGolden(t, "backup"))))
+		snapshot, err := io.ReadAll(backup.NewReader(bytes.NewReader(g.read(t, "backup"))))
 		must(t, err)
 		root, err := state.Read(bytes.NewReader(snapshot))
 		must(t, err)
@@ -160,7 +194,7 @@ func TestLevel5BackupRestoresWhole(t *testing.T) {
 		if !bytes.Equal(again.Bytes(), snapshot) {
 			t.Errorf("the state was %x, and is written again as %x", snapshot, again.Bytes())
 		}
-		described := "\n" + string(readGolden(t, "a.txt"))
+		described := "\n" + string(g.read(t, "a.txt"))
 		count := func(kind string) int { return strings.Count(described, "\n"+kind+" ") }
 		if n := root.Counts(); n.Entries+1 != count("key") || n.Locks != count("lock") || n.Sessions != count("session") {
 			t.Errorf("got %+v, want what a.txt lists", n)
@@ -169,18 +203,18 @@ func TestLevel5BackupRestoresWhole(t *testing.T) {
 		p := newPair(t)
 		o := p.options("a")
 		o.Peers, o.Witness = nil, nil
-		must(t, chubby.Restore(bytes.NewReader(readGolden(t, "backup")), o))
-		checkNewEpoch(t, openNode(t, o), "a.txt")
+		must(t, chubby.Restore(bytes.NewReader(g.read(t, "backup")), o))
+		g.checkNewEpoch(t, openNode(t, o), "a.txt")
 		checkLists(t, p.dial("stranger"))
 	})
 }
 
 // checkNewEpoch checks that a restored or recovered cell has the permanent keys that the golden file
 // lists, and nothing else.
-func checkNewEpoch(t *testing.T, n *chubby.Node, file string) {
+func (g golden) checkNewEpoch(t *testing.T, n *chubby.Node, file string) {
 	t.Helper()
 	var want strings.Builder
-	for line := range strings.Lines(string(readGolden(t, file))) {
+	for line := range strings.Lines(string(g.read(t, file))) {
 		if strings.HasPrefix(line, "key ") && !strings.Contains(line, "ephemeral=true") {
 			want.WriteString(line)
 		}
