@@ -1,11 +1,14 @@
 package engine
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/chubbygo/chubby/internal/base/life"
+	"github.com/chubbygo/chubby/internal/node/join"
 	"github.com/chubbygo/chubby/internal/node/monitor"
 	"github.com/chubbygo/chubby/internal/node/rejoin"
+	"github.com/chubbygo/chubby/internal/protocol/rule"
 )
 
 // Close does the work of chubby.Node.Close.
@@ -26,8 +29,7 @@ func (n *Incarnation) beginClose() {
 		if !n.config.Hooks.Abrupt.Load() {
 			n.engine.sessions.StopWork() // before Leave, whose timeouts it would use up
 			awaitWatches := n.Clients.ReportWatchProgress()
-			if n.Member.Leave(n.endSessions) {
-				n.leaveCell()
+			if n.leave() {
 				n.Member.HandOver()
 			}
 			awaitWatches() // last, so that a slow client delays no handover
@@ -59,15 +61,83 @@ func (n *Incarnation) endLeftoverSessions() {
 	}
 }
 
-// leaveCell leaves the cell for good, if the node cannot come back as the member that it was.
-func (n *Incarnation) leaveCell() {
+// leave ends the sessions, and reports whether a member stays. A node without a disk cannot come back as the
+// member that it was. So it also leaves the cell for good, and sees to it that another replica has the keys.
+func (n *Incarnation) leave() (stays bool) {
 	if !n.config.Diskless {
-		return
+		return n.Member.Leave(n.endSessions)
 	}
 	n.Registrar.Leave()
-	if err := n.Member.RemoveSelf(); err != nil {
+	n.Transport.Leave() // If this node took the witness while it looks for an heir, a paused peer could never lead.
+	n.engine.closeBegan = cmp.Or(n.engine.closeBegan, time.Now())
+	// A removal proves that a quorum has the log, and saves the round trips of a poll. But it takes seconds to fail
+	// without a Raft leader, or beside only a witness, and an heir needs those seconds.
+	var safe, waited, removed bool
+	if !n.Registrar.HasLeader() || len(n.Member.Configuration().Servers) <= 2 {
+		safe, waited = n.awaitHeir()
+	}
+	if !n.Life.Stopped() {
+		stays, removed = n.leaveCell(n.endSessions)
+	}
+	if !safe && !removed && !waited && !n.Life.Stopped() {
+		if safe, waited = n.awaitHeir(); safe && waited {
+			stays, removed = n.leaveCell(func() {})
+		}
+	}
+	if !safe && !removed && n.RejoinCause() == nil { // After a rejoin, the next incarnation goes on waiting.
+		rejoin.LogLostKeys(n.log)
+	}
+	return stays && !n.Life.Stopped()
+}
+
+// leaveCell reports whether a member stays, and whether the cell has removed this node.
+func (n *Incarnation) leaveCell(endSessions func()) (stays, removed bool) {
+	if !n.Member.Leave(endSessions) {
+		return false, false
+	}
+	err := n.Member.RemoveSelf()
+	if err != nil {
 		n.log.Info("the cell keeps this node as a member", "err", err)
 	}
+	return true, err == nil
+}
+
+// awaitHeir waits while this node has the only copy of the keys, and a replica that stays could still get them.
+// It reports whether the node can go without a loss of keys, and whether it has waited. If only a bootstrap can
+// pass the keys on, it begins a rejoin. join/heir.go has the argument.
+func (n *Incarnation) awaitHeir() (safe, waited bool) {
+	if !n.hasKeys() {
+		return true, false
+	}
+	n.Life.Reopen() // A closing incarnation admits no member, and does not rejoin.
+	defer n.Life.Closing()
+	for last := join.NoHeir; ; waited = true {
+		heir := n.Registrar.FindHeir()
+		switch spent := time.Since(n.engine.closeBegan); {
+		case heir == join.HeirHasKeys:
+			return true, waited
+		case n.Life.Stopped(), spent >= max(heir, last).Patience(): // A busy heir may miss one poll.
+			return false, waited
+		case heir == join.HeirWaits && n.Registrar.MayPassOn():
+			n.Life.Fail(join.ErrPassesOn)
+			return false, waited
+		}
+		last = heir
+		_ = n.Life.Pause(n.Life.Life(), n.config.HeartbeatTimeout/2) // The next turn notices a stop.
+	}
+}
+
+// hasKeys reports whether this node has keys or access control lists that the program would miss. They move from
+// the memory to the state, so it looks in that order.
+func (n *Incarnation) hasKeys() bool {
+	if n.engine.memory.Legacy().HasKeys() {
+		return true
+	}
+	if n.Registrar.Bootstrap().KeptKeys {
+		<-n.Registrar.Decided() // The bootstrap may be moving them right now.
+	}
+	root := n.Member.Root()
+	return root != nil && (root.Guarded() || root.HasData(rule.ShardsPlan, rule.ShardsPlanner))
 }
 
 // shutdown ends everything, callers first and storage last. The proposer's goroutines are given the time to learn what
