@@ -28,6 +28,8 @@ type Membership interface {
 	leadership.Membership
 	// WantsVote reports whether this node still waits for its own vote.
 	WantsVote() bool
+	// NoteClaim records that a member of a cell has called this node, which is in no cell.
+	NoteClaim(by string)
 	// LastLeader returns the Raft leader that said that this node was removed, or "" if none did.
 	LastLeader() raft.ServerID
 }
