@@ -1,7 +1,7 @@
 // Command operator is a Kubernetes operator whose replicas elect their leader with chubby. Only the
 // leader runs a controller-runtime manager.
 //
-//	go -C examples/operator run .
+//	CHUBBY_EXPECT=1 go -C examples/operator run .
 //	kubectl create configmap demo --from-literal a=1 --from-literal b=2
 //	kubectl label configmap demo example.com/count-keys=true
 //	kubectl get configmap demo -o jsonpath='{.metadata.annotations}'
