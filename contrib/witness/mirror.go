@@ -27,7 +27,8 @@ const (
 
 // OpenMirror returns the mirror at a URL, which has the same form as for [Open]. Each value is an
 // object, a ConfigMap or a file, whose name is that in the URL with a suffix: s3://cells/orders has
-// the objects orders.head, orders.copy and orders.changes. So a witness may have the same URL.
+// the objects orders.head, orders.copy and orders.changes. So a witness may have the same URL, but
+// not the URL of one of these values.
 //
 // A value may have 256 MiB, or 1 MiB in a ConfigMap. Swap refuses a larger value, and the stored
 // value stays.

@@ -40,9 +40,28 @@ type server struct {
 	poolerDir   string  // has the socket of PgBouncer, if that runs
 	admin       *sql.DB // nil for SQLite
 	process     *os.Process
+	log         *serverLog
 	databases   atomic.Int64
 	// source returns the data source name for a database whose socket or file is in dir.
 	source func(dir, database string, limits timeouts) string
+}
+
+// serverLog has what a server has logged. A test may read it while the server runs.
+type serverLog struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (l *serverLog) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(p)
+}
+
+func (l *serverLog) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
 }
 
 func (s *server) isPostgres() bool { return s.driver == "pgx" || s.driver == "postgres" }
@@ -204,8 +223,8 @@ func (s *server) runTool(t testing.TB, program string, args ...string) {
 
 // run starts the server, waits until it responds, and sends it stop when the test ends.
 func (s *server) run(t testing.TB, cmd *exec.Cmd, stop os.Signal, database string) {
-	var log strings.Builder
-	cmd.Stderr = &log
+	s.log = new(serverLog)
+	cmd.Stderr = s.log
 	must(t, cmd.Start())
 	s.process = cmd.Process
 	exited := make(chan struct{})
@@ -215,7 +234,7 @@ func (s *server) run(t testing.TB, cmd *exec.Cmd, stop os.Signal, database strin
 	waitFor(t, "the server to start", func() bool {
 		select {
 		case <-exited:
-			t.Fatalf("%v has exited:\n%s", cmd, &log)
+			t.Fatalf("%v has exited:\n%s", cmd, s.log)
 		default:
 		}
 		return s.admin.Ping() == nil
