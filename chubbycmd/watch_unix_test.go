@@ -120,3 +120,72 @@ func TestLaggedWatchReportsDeletions(t *testing.T) {
 	set("/b/three", nil)
 	wants("created/b/three")
 }
+
+// Without -r, "chubby watch" runs its program for events below a directory, but not below a file.
+func TestWatchRunsNoProgramBelowFile(t *testing.T) {
+	bare(t)
+	addr := cell(t)
+	node, err := chubby.Dial(t.Context(), chubby.DialOptions{Addrs: []string{addr}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer node.Close()
+	set := func(path string) {
+		if _, err := node.Set(t.Context(), path, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, c := range []struct {
+		name, flag string
+		first      string // the key that exists at the start, below /NAME
+		recreate   bool   // a file replaces the directory while the command runs
+		want       string
+	}{
+		{name: "file", flag: "-r=false", want: "modified /file"},
+		{name: "deep", flag: "-r", want: "lock acquired /deep/edit"},
+		{name: "dir", flag: "-r=false", first: "/key", want: "lock acquired /dir/edit"},
+		{name: "later", flag: "-r=false", first: "/key", recreate: true, want: "modified /later"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			path := "/" + c.name
+			set(path + c.first)
+			from, to := io.Pipe()
+			ctx, stop := context.WithCancel(t.Context())
+			over := make(chan struct{})
+			go func() {
+				defer close(over)
+				defer to.Close()
+				command := &invocation{stdin: strings.NewReader(""), stdout: to, stderr: io.Discard}
+				command.parseAndRun(ctx, []string{"watch", c.flag, path, "--addrs", addr, "--timeout", "1m",
+					"--", "sh", "-c", `echo "$CHUBBY_EVENT $CHUBBY_PATH"`})
+			}()
+			defer func() {
+				stop()
+				from.Close()
+				<-over
+			}()
+			runs := bufio.NewScanner(from)
+			skipTo := func(run string) {
+				for runs.Scan() && runs.Text() != run {
+				}
+			}
+			skipTo("present " + path + c.first)
+			if c.recreate {
+				if err := node.DeleteTree(t.Context(), path); err != nil {
+					t.Fatal(err)
+				}
+				set(path)
+				skipTo("created " + path)
+			}
+			if _, err := node.Lock(t.Context(), path+"/edit"); err != nil {
+				t.Fatal(err)
+			}
+			if c.recreate || c.first == "" {
+				set(path)
+			}
+			if runs.Scan(); runs.Text() != c.want {
+				t.Errorf("the next run is for %q; want %q", runs.Text(), c.want)
+			}
+		})
+	}
+}
