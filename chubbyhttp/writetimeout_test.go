@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -39,6 +40,45 @@ func TestFrozenLeaderGives502AfterWriteTimeout(t *testing.T) {
 				wantPrefix(t, summarize(p.send("POST", "standby", strings.NewReader("order"))), "502 "+textUncertain)
 			})
 		})
+	}
+}
+
+// A POST that has waited for a leader gets its response after WriteTimeout, because curl would otherwise
+// repeat it. A GET, and a POST that has hardly waited, keep their timeout.
+func TestWaitForLeaderLiftsWriteTimeout(t *testing.T) {
+	const timeout = 10 * time.Second
+	for _, c := range []struct {
+		method     string
+		wait, work time.Duration
+		responds   bool
+	}{
+		{"POST", timeout + time.Second, 0, true},
+		{"POST", timeout - time.Second, 2 * time.Second, true},
+		{"POST", timeout/10 + time.Millisecond, timeout, true},
+		{"POST", timeout/10 - time.Millisecond, timeout, false},
+		{"GET", timeout - time.Second, 2 * time.Second, false},
+	} {
+		for _, host := range []string{"leader", "standby"} {
+			t.Run(fmt.Sprintf("%s at the %s waits %v and works %v", c.method, host, c.wait, c.work), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					var runs atomic.Int32
+					p := site{next: func(w http.ResponseWriter, _ *http.Request) {
+						runs.Add(1)
+						time.Sleep(c.work)
+						io.WriteString(w, "done")
+					}}.startPiped(t, openNode(t).Client, "1/1")
+					p.leader.leadership.Resign(t.Context())
+					map[string]*pipedServer{"leader": p.leader, "standby": p.standby}[host].setWriteTimeout(timeout)
+					result := make(chan string)
+					go func() { result <- summarize(p.send(c.method, host, nil)) }()
+					time.Sleep(c.wait)
+					p.leader.lead(t, "leader:80")
+					if got := <-result; strings.HasPrefix(got, "200") != c.responds || runs.Load() != 1 {
+						t.Errorf("got %q after %d runs; want one run, and a response: %v", got, runs.Load(), c.responds)
+					}
+				})
+			})
+		}
 	}
 }
 
