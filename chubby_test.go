@@ -14,6 +14,7 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 	"github.com/chubbygo/chubby/internal/protocol/cell"
 	"github.com/chubbygo/chubby/internal/state/command"
+	"github.com/chubbygo/chubby/internal/test/memmirror"
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
@@ -67,7 +68,7 @@ func TestEngineConfigSetsEveryField(t *testing.T) {
 		ID: "a", Cell: "c", Zone: "z", Listen: "a:1", Advertise: "a:1", Peers: map[string]string{"a": "a:1"},
 		Join: []string{"b:1"}, Expect: 3, JoinOnly: true, Nonvoter: true,
 		Operators: []string{"op"}, Sync: SyncNever, CacheBytes: 1, ReleaseOnCrash: true, StartAttempts: 1,
-		Network: memnet.New().Host("a"), Witness: failingWitness{},
+		Network: memnet.New().Host("a"), Witness: failingWitness{}, Mirror: new(memmirror.Store),
 	}.withDefaults()
 	diskless := reflect.ValueOf(engineConfig(o))
 	o.Dir = "dir"

@@ -85,14 +85,25 @@ func (n *Incarnation) leave() (stays bool) {
 		}
 	}
 	if !safe && !removed && n.RejoinCause() == nil { // After a rejoin, the next incarnation goes on waiting.
-		rejoin.LogLostKeys(n.log)
+		n.logLostKeys()
 	}
 	return stays && !n.Life.Stopped()
 }
 
+func (n *Incarnation) logLostKeys() {
+	if n.Mirror == nil {
+		rejoin.LogLostKeys(n.log)
+	} else {
+		n.log.Error("the writes that the mirror lacks are lost with this node, unless it can still save them, or another replica has them")
+	}
+}
+
 // leaveCell reports whether a member stays, and whether the cell has removed this node.
 func (n *Incarnation) leaveCell(endSessions func()) (stays, removed bool) {
-	if !n.Member.Leave(endSessions) {
+	stays = n.Member.Leave(endSessions)
+	n.othersStay.Store(stays)
+	n.allLeave.Store(!stays && life.IsClosed(n.Member.Running()) && n.Member.AllVotersLeave())
+	if !stays {
 		return false, false
 	}
 	err := n.Member.RemoveSelf()
@@ -114,7 +125,7 @@ func (n *Incarnation) awaitHeir() (safe, waited bool) {
 	for last := join.NoHeir; ; waited = true {
 		heir := n.Registrar.FindHeir()
 		switch spent := time.Since(n.engine.closeBegan); {
-		case heir == join.HeirHasKeys:
+		case heir == join.HeirHasKeys, !waited && n.isMirrored():
 			return true, waited
 		case n.Life.Stopped(), spent >= max(heir, last).Patience(): // A busy heir may miss one poll.
 			return false, waited
@@ -168,6 +179,7 @@ func (n *Incarnation) shutdown() {
 		}
 	})
 	n.Life.Wait()
+	n.finishMirror()
 	if n.RejoinCause() != nil {
 		n.keepState()
 	}

@@ -23,12 +23,13 @@ const (
 	Join        Option = "Join"
 	JoinOnly    Option = "JoinOnly"
 	MaxLogBytes Option = "MaxLogBytes" // reported by package member, while snapshots fail
+	Mirror      Option = "Mirror"      // reported by package mirror
 	Network     Option = "Network"
 	Peers       Option = "Peers"
 )
 
 // Options returns all options that can be at risk, in the order in which to fix them.
-func Options() []Option { return []Option{Dir, Join, JoinOnly, MaxLogBytes, Network, Peers} }
+func Options() []Option { return []Option{Dir, Join, JoinOnly, MaxLogBytes, Mirror, Network, Peers} }
 
 // Risk is the harm that an option can do. The zero value means that there is none.
 type Risk struct {

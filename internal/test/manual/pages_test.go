@@ -187,7 +187,7 @@ func TestPagesCompile(t *testing.T) {
 	const module = "github.com/chubbygo/chubby"
 	packages := strings.Fields("bytes cmp context crypto/rand database/sql errors fmt io log log/slog math net net/http os os/signal strings sync syscall testing time " +
 		module + " " + module + "/fence " + module + "/fence/sqlfence " + module + "/recipes " + module + "/chubbyhttp " + module + "/chubbytest " +
-		module + "/contrib/witness")
+		module + "/contrib/witness " + module + "/contrib/witness/sqlwitness")
 	list := exec.CommandContext(t.Context(), "go", append([]string{"list", "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}}"}, packages...)...)
 	out, err := list.Output()
 	if err != nil {

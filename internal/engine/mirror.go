@@ -1,0 +1,83 @@
+package engine
+
+import (
+	"context"
+	"encoding/hex"
+
+	"github.com/chubbygo/chubby/internal/base/life"
+	"github.com/chubbygo/chubby/internal/node/mirror"
+	"github.com/chubbygo/chubby/internal/state"
+)
+
+// newMirror returns nil without Options.Mirror.
+func (n *Incarnation) newMirror() *mirror.Mirror {
+	o := n.config
+	if o.Mirror == nil {
+		return nil
+	}
+	return mirror.New(mirror.Config{
+		Store: o.Mirror, Cell: o.Cell, ID: o.ID,
+		Replica: mirrorReplica{n}, Memory: &n.engine.memory, Life: n.Life, Logger: n.log, Gate: o.Hooks.Gate,
+	})
+}
+
+// mirrorReplica implements mirror.Replica.
+type mirrorReplica struct{ in *Incarnation }
+
+// View is zero until the node has caught up, because an early state may still lack the line.
+func (r mirrorReplica) View() mirror.View {
+	if _, behind := r.in.Member.Age(); behind != nil {
+		return mirror.View{}
+	}
+	return r.in.mirrorView()
+}
+
+func (r mirrorReplica) AwaitIndex(ctx context.Context, index uint64) (*state.State, error) {
+	return r.in.Member.AwaitIndex(ctx, index)
+}
+
+func (r mirrorReplica) ProposeKey(ctx context.Context) error { return r.in.Member.ProposeKey(ctx) }
+
+// mirrorView is zero until the node has applied an entry, because a new member begins with an empty state of the cell's epoch.
+func (n *Incarnation) mirrorView() (v mirror.View) {
+	if !life.IsClosed(n.Member.Running()) || n.Member.Root().Index() == 0 {
+		return v
+	}
+	id := n.Transport.CellID()
+	v = mirror.View{Root: n.Member.Root(), CellID: hex.EncodeToString(id[:]), Leads: n.Member.Leads()}
+	v.HasLeader, v.Votes = n.Registrar.Standing()
+	return v
+}
+
+// lastMirrorView is mirrorView, or a view of the copy with which this replica has survived a cell, if that is newer.
+func (n *Incarnation) lastMirrorView() mirror.View {
+	v, kept := n.mirrorView(), n.engine.memory.Legacy().Copy
+	if kept.Mirrored || v.Root != nil && (v.Root.Epoch() != kept.Epoch || v.Root.Index() >= kept.Index) {
+		return v
+	}
+	return mirror.View{Root: n.engine.memory.Committed()}
+}
+
+// finishMirror saves what no other replica may save any more. Raft has ended, so no write is acknowledged afterwards.
+func (n *Incarnation) finishMirror() {
+	if n.Mirror == nil || n.config.Hooks.Abrupt.Load() {
+		return
+	}
+	if v := n.lastMirrorView(); v.Root != nil {
+		ledLast := v.CellID != "" && n.Member.LedTerm() >= v.Root.Term()
+		if ledLast || !n.othersStay.Load() {
+			n.Mirror.Finish(v, mirror.Ending{LedLast: ledLast, AllLeave: n.allLeave.Load()})
+		}
+	}
+}
+
+// isMirrored reports whether the mirror keeps this replica's keys, so that Close needs no heir. finishMirror saves the rest.
+func (n *Incarnation) isMirrored() bool {
+	if n.Mirror == nil {
+		return false
+	}
+	if v := n.lastMirrorView(); v.Root != nil {
+		return n.Mirror.Keeps(v)
+	}
+	return n.engine.memory.Legacy().Copy.Mirrored
+}

@@ -1,0 +1,59 @@
+package join
+
+import (
+	"fmt"
+
+	"github.com/chubbygo/chubby/internal/node/leadership"
+	"github.com/chubbygo/chubby/internal/storage"
+)
+
+// Mirror is an outside store that takes part in each bootstrap. Package mirror implements it, and has the argument.
+//
+// All initial members are bound before Raft runs, so one member with a Mirror protects the whole list. A list's author
+// binds itself only after a round in which all have saved the list. That round also has their Legacy, with the mirror's copy.
+type Mirror interface {
+	// Approve reports whether this node may save the list. newest is the best copy among the initial members. If Approve
+	// returns false and nil, it has read the mirror, may have added its copy to the Survivor, and the next round is due.
+	Approve(list storage.Founding, newest leadership.Copy) (ok bool, err error)
+	// Claim gives the mirror to the cell of an approved list. If it returns false and nil, it never will.
+	Claim(list storage.Founding) (ok bool, err error)
+	// Obstacle returns why the mirror would let no cell bootstrap, as far as that is known without a call to the store.
+	Obstacle() error
+}
+
+// askMirror returns step if the mirror allows it, and otherwise the step to take instead. A Wait without a reason
+// means that the next round is due at once.
+func (r *Joiner) askMirror(step Step, newest leadership.Copy) Step {
+	m, ok, err := r.config.Mirror, true, error(nil)
+	if m == nil {
+		return step
+	}
+	defer r.mirrorWait.Store(&err)
+	switch step.Do {
+	case Save:
+		ok, err = m.Approve(step.List, newest)
+	case Bind:
+		if ok, err = m.Claim(step.List); !ok && err == nil {
+			return Step{Do: Renew, SeesOtherCell: true} // Other members may be bound, and must see that this one is gone.
+		}
+	case Wait:
+		if err = m.Obstacle(); err != nil {
+			step.Why = fmt.Errorf("%w; %w", step.Why, err)
+		}
+	}
+	if !ok {
+		return Step{Why: err, ForMirror: err != nil && m.Obstacle() != nil}
+	}
+	return step
+}
+
+// MirrorWait returns why the mirror has kept this node from bootstrapping a cell in its last round, or nil.
+func (r *Joiner) MirrorWait() error {
+	if err := r.mirrorWait.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// Standing reports whether a running node has contact with a Raft leader, and whether it has a vote.
+func (r *Joiner) Standing() (hasLeader, votes bool) { return r.hasLeaderContact(), r.isVoter() }

@@ -1,0 +1,51 @@
+// Package mirror keeps the state of a cell without disks in an outside store, and gives that state to
+// the next bootstrap. argument.go says why that loses only the newest writes, and makes no second cell.
+package mirror
+
+// The store has three values, and compares and swaps each by itself:
+//
+//   - The head names the cell that owns the mirror, and shows whether that cell lives (head.go).
+//   - The copy is a compressed backup.
+//   - The changes have the keys that differ from one particular copy (value.go).
+//
+// The saved state is the copy with the changes, or the copy alone if the changes name another copy. A
+// line is a cell and all cells that continue from its state; see state.Line. A position is an epoch and
+// a Raft index. Any write can arrive late, or succeed although its caller got an error.
+//
+// # The saved state is one that the cell had, and it never goes back
+//
+// These steps need no clock and no Raft leader, so they hold however many replicas save at once.
+//
+//  1. Each write has a whole, committed state: a copy, or all that differs from the copy that the
+//     changes name. Each copy has a random name. So a crash between any two writes leaves such a state.
+//  2. A replica reads the changes first, then the copy, and saves only a state with a greater position.
+//  3. Before it replaces a copy, it seals that copy's changes. Nobody replaces sealed changes while
+//     their copy is in the store.
+//  4. So a successful write of changes has found them as they were read, which means that the copy
+//     has not been replaced either, and that no replacement is on its way. A successful write of a copy
+//     has found the old copy, whose changes are still the sealed ones. Either way the position grows.
+//
+// Without the seal, a copy that arrives late would replace newer changes. Worse, their writer would
+// go on saving changes that no bootstrap applies.
+//
+// # Only one line writes
+//
+//  5. The head passes only to a cell of its line with a greater epoch. A cell of another line is a
+//     stranger: it neither writes nor obeys the mirror. A missing head is rebuilt from the copy.
+//  6. A replica reads the head after the other values, and saves only if the head names its cell. So
+//     the versions that it replaces are not those of a later owner.
+//
+// # No empty start, and no second cell
+//
+//  7. Each initial member of a bootstrap waits until the head is empty, dead or closed. It then loads the
+//     saved state as one more survivor's copy, and approves only a list that continues from a copy.
+//  8. It claims the head before it binds itself to the list. The claim is a swap of the head after
+//     which it has loaded the state, so only one list gets that head.
+//  9. A head is dead after two periods without a change, the second of which begins with a write of the
+//     observer. So an outage of the store for everybody kills no cell.
+//  10. A cell gives up when the head names a later cell of its line.
+//
+// Time decides only step 9. If that decision is wrong, the writes that the old cell had not saved are
+// lost, and both cells lead until step 10. The epoch in the fencing tokens orders them.
+//
+// The tests are in internal/test/mirrors, and the mutation tests in internal/test/mutants/mirror.md.

@@ -1,0 +1,145 @@
+package mirror
+
+import (
+	"cmp"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/node/join"
+	"github.com/chubbygo/chubby/internal/node/leadership"
+	"github.com/chubbygo/chubby/internal/node/rejoin"
+	"github.com/chubbygo/chubby/internal/storage"
+)
+
+// bootstrap is what an initial member knows between Approve and Claim.
+type bootstrap struct {
+	head       *head  // the free head after which the saved state was read
+	needs      label  // what the first state must include; zero if the mirror was empty
+	approved   uint64 // the epoch of the list that has been approved with that head
+	line       string // the line of that list's first state; "" if it is unknown
+	isStranger bool   // that list continues a cell that does not own the mirror
+}
+
+// isCoveredBy reports whether a survivor's copy has all that the mirror has.
+func (b bootstrap) isCoveredBy(c leadership.Copy) bool {
+	return c.Epoch > b.needs.Epoch || c.Epoch == b.needs.Epoch && c.LastTerm >= b.needs.Term && c.LastIndex >= b.needs.Index
+}
+
+// Obstacle implements join.Mirror.
+func (m *Mirror) Obstacle() error {
+	if t := m.headTrouble.Load(); t != nil {
+		return t.err
+	}
+	if h := m.seen.Load(); h != nil {
+		return m.obstacleIn(*h)
+	}
+	return nil
+}
+
+func (m *Mirror) obstacleIn(h head) error {
+	switch {
+	case !h.isEmpty() && h.Cell != m.config.Cell:
+		return fmt.Errorf("%w: the mirror belongs to cell %q, not %q; if a rollout has changed Cell, undo that; "+
+			"otherwise give each cell its own mirror", fault.ErrWrongCell, h.Cell, m.config.Cell)
+	case !h.isFree():
+		return fmt.Errorf("%w: the mirror shows a running cell, of epoch %d, last renewed by %s; if that cell has died, "+
+			"the wait ends within 20 s; otherwise Join or the secret does not lead to it, or two services share the mirror",
+			fault.ErrNoLeader, h.Epoch, cmp.Or(h.By, "an unknown replica"))
+	}
+	return nil
+}
+
+// Approve implements join.Mirror.
+func (m *Mirror) Approve(list storage.Founding, newest leadership.Copy) (ok bool, err error) {
+	h, err := m.readHead(m.config.Life.Life())
+	if err != nil {
+		return false, err
+	}
+	isKnown := h.Cell == m.config.Cell && h.Epoch == newest.Epoch || h.isOfLine(m.config.Cell, newest.Line)
+	if newest.Epoch > 0 && !newest.Mirrored && !h.isEmpty() && !isKnown {
+		m.offer = bootstrap{approved: list.Epoch, isStranger: true}
+		return true, nil
+	}
+	if err := m.obstacleIn(h); err != nil {
+		return false, err
+	}
+	if m.offer.head == nil || m.offer.head.version != h.version || !m.offer.isCoveredBy(newest) { // A survivor can exit.
+		m.offer = bootstrap{}
+		return false, m.load(h, newest)
+	}
+	if list.Epoch <= h.Epoch || m.offer.needs.Epoch > 0 && list.Origin.Source == "" {
+		return false, errors.New("waiting for a list of initial members that continues from the mirror's copy; " +
+			"there is none while one of them has Dir, or a release that cannot read the copy")
+	}
+	m.offer.approved, m.offer.line = list.Epoch, newest.Line
+	return true, nil
+}
+
+// load makes this replica a survivor of the cell in h, unless the newest survivor has all that was saved.
+func (m *Mirror) load(h head, newest leadership.Copy) error {
+	s, err := m.readSaved(m.config.Life.Life())
+	if err != nil {
+		return err
+	}
+	offer := bootstrap{head: &h, needs: s.newest()}
+	if offer.needs.isBefore(h.Saved.position) { // The values are damaged or missing, but a survivor may make up for that.
+		offer.needs = label{position: h.Saved.position}
+	}
+	if !offer.isCoveredBy(newest) || s.copy.version != "" && newest.Epoch == 0 {
+		if err := m.keepSaved(h, s); err != nil {
+			return err
+		}
+	}
+	m.config.Memory.NoteEpoch(h.Epoch)
+	m.offer = offer
+	return nil
+}
+
+// keepSaved gives the saved state to the Memory.
+func (m *Mirror) keepSaved(h head, s saved) error {
+	root, err := s.decode()
+	switch {
+	case err != nil:
+		return err
+	case root.Cell() != m.config.Cell || root.Epoch() > h.Epoch || areOtherLines(root.Line(), h.Line):
+		return fmt.Errorf("%w: the mirror's copy, of cell %q, does not belong to its head; "+
+			"delete the head, which is then rebuilt from the copy", fault.ErrWrongCell, root.Cell())
+	case positionOf(root).isBefore(h.Saved.position):
+		return errors.New("the mirror's newest save is missing from its copy and changes; restore the store's values; " +
+			"only to start with older keys, delete the mirror's head")
+	}
+	r := rejoin.Remains{Root: root, CurrentAt: time.Now(), SavedAt: later(h.Saved.Time, s.newest().Time)}
+	if r.IsWhole = h.Phase == closed; !r.IsWhole {
+		// The cell has been silent for so long, but it may have renewed leases until its next heartbeat was due.
+		r.CurrentAt = r.CurrentAt.Add(renewInterval - 2*silence)
+		r.QuorumLostAt = r.CurrentAt
+	}
+	m.config.Memory.Keep(r)
+	m.config.Logger.Info("loaded the mirror's keys", "entries", root.Counts().Entries, "saved", r.SavedAt, "end", h.Phase)
+	return nil
+}
+
+// Claim implements join.Mirror.
+func (m *Mirror) Claim(list storage.Founding) (ok bool, err error) {
+	if m.offer.approved != list.Epoch || m.offer.isStranger {
+		return m.offer.approved == list.Epoch, nil
+	}
+	cellID := join.CellID(m.config.Cell, list)
+	id := hex.EncodeToString(cellID[:])
+	h, err := m.readHead(m.config.Life.Life())
+	if err != nil || h.CellID == id || h.version != m.offer.head.version {
+		return h.CellID == id, err
+	}
+	h.Line = cmp.Or(m.offer.line, h.Line)
+	h.Cell, h.CellID, h.Epoch, h.Phase, h.By = m.config.Cell, id, list.Epoch, running, m.config.ID
+	if err := m.writeHead(m.config.Life.Life(), h); err != nil {
+		// All initial members claim at once, and only one write succeeds.
+		if h, _ = m.readHead(m.config.Life.Life()); h.CellID != id {
+			return false, err
+		}
+	}
+	return true, nil
+}

@@ -1,0 +1,88 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/base/life"
+)
+
+const (
+	// finishTimeout is the wait for a store that fails. It is also the whole wait after a fault, because a
+	// slow shutdown would end the rejoin, and with it the survivor's copy.
+	finishTimeout = 3 * time.Second
+	// lastSaveMax is the wait for a store that responds. It is less than the time after which Close leaves a part behind.
+	lastSaveMax = 20 * time.Second
+	// lastSaveAttempts is how often a store that responds may refuse the last save, because other replicas save too.
+	lastSaveAttempts = 3
+	// leaderHeadStart lets the last Raft leader save first. It needs to write only changes, and others a whole copy.
+	leaderHeadStart = 200 * time.Millisecond
+)
+
+// Ending says what a replica knows when its Raft has ended.
+type Ending struct {
+	LedLast  bool // it has been the last Raft leader
+	AllLeave bool // every voter has said that it leaves
+}
+
+// Finish saves the last state of an incarnation whose goroutines have ended. If the cell ends with it, Finish
+// also saves that the locks are free, and closes the head, so that the next bootstrap need not wait.
+func (m *Mirror) Finish(v View, e Ending) {
+	limit, began := lastSaveMax, time.Now()
+	if m.config.Life.Err() != nil {
+		limit = finishTimeout
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	if !e.LedLast && v.Root.DataIndex() > m.progress.checkpoint().Covers {
+		life.Sleep(ctx, leaderHeadStart)
+	}
+	for attempt := 1; ; attempt++ {
+		responded, err := m.saveLast(ctx, v, e.LedLast && e.AllLeave)
+		if err == nil {
+			return
+		}
+		hasFailed := time.Since(began) >= finishTimeout && (!responded || attempt >= lastSaveAttempts)
+		if hasFailed || !life.Sleep(ctx, finishTimeout/30) {
+			m.config.Logger.Error("the mirror may lack the newest writes of this replica", "err", err)
+			return
+		}
+	}
+}
+
+// saveLast is one attempt of Finish. It reports whether the store has responded at all.
+func (m *Mirror) saveLast(ctx context.Context, v View, endsCell bool) (responded bool, err error) {
+	bounded, cancel := context.WithTimeout(ctx, finishTimeout)
+	defer cancel()
+	h, err := m.readHead(bounded)
+	switch {
+	case err != nil:
+		return false, err
+	case h.isEmpty() && v.CellID != "": // The cell has ended within a moment of getting the mirror.
+		return true, errors.Join(m.writeHead(bounded, m.renewed(h, v)), errUnowned)
+	case !h.isOwnedBy(v):
+		return true, nil
+	case !endsCell:
+		return true, m.save(ctx, v, dataPositionOf(v.Root), true)
+	}
+	if err := m.save(ctx, v, positionOf(v.Root), true); err != nil {
+		return true, err
+	}
+	h = m.renewed(h, v)
+	h.Phase = closed
+	return true, m.writeHead(ctx, h)
+}
+
+// Keeps reports whether the mirror has the keys of v, or will get them from Finish. For that the store must
+// respond, must have taken this replica's last writes, and must belong to the cell of v, to a successor or to nobody.
+func (m *Mirror) Keeps(v View) bool {
+	if m.headTrouble.Load() != nil || m.saveTrouble.Load() != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(m.config.Life.Life(), retryInterval)
+	defer cancel()
+	h, err := m.readHead(ctx)
+	isSucceeded := h.isOfLine(m.config.Cell, v.Root.Line()) && h.Saved.Epoch > v.Root.Epoch()
+	return err == nil && (h.isOwnedBy(v) || isSucceeded || h.isEmpty() && v.CellID != "")
+}

@@ -1,0 +1,253 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/base/fault"
+)
+
+const (
+	renewInterval = 3 * time.Second   // between two renewals of the head
+	retryInterval = time.Second       // after an error, and between the reads of a replica without a Raft leader
+	silence       = 2 * renewInterval // takes a head from running to doubted, and again from doubted to dead
+	headTimeout   = 3 * time.Second   // for a member whose last call has succeeded
+	slowTimeout   = 10 * time.Second  // for any other call, because connecting can take long
+
+	headFormat = 1
+)
+
+// phase says whether the owner of a head lives. Only the owner writes running and closed.
+type phase string
+
+const (
+	running phase = "running"
+	doubted phase = "doubted"
+	dead    phase = "dead"
+	closed  phase = "closed"
+)
+
+// head is the small value, which is stored as JSON. The zero value stands for an empty mirror.
+type head struct {
+	Format int `json:"ChubbyMirror"`
+	Cell   string
+	CellID string // "" if the head has been rebuilt from the copy
+	Epoch  uint64
+	Line   string // "" until the first owner has one
+	Phase  phase
+	By     string     // the ID of the replica that has renewed the head
+	Saved  checkpoint `json:",omitzero"` // the last save that this replica knew of
+	Nonce  string     // so that a store whose version is a checksum never repeats a version
+
+	version string
+}
+
+func parseHead(value []byte) (h head, err error) {
+	if json.Unmarshal(value, &h) != nil || h.Format != headFormat || h.Epoch == 0 {
+		return head{}, fmt.Errorf("%w: the mirror's head is damaged, or of a newer release or another program; "+
+			"give the mirror a place that nothing else uses, or delete a damaged head, which is then rebuilt", fault.ErrCorrupt)
+	}
+	return h, nil
+}
+
+func (h head) isEmpty() bool { return h.version == "" }
+func (h head) isFree() bool  { return h.isEmpty() || h.Phase == dead || h.Phase == closed }
+
+func (h head) isOwnedBy(v View) bool {
+	if h.Cell != v.Root.Cell() || h.Epoch != v.Root.Epoch() {
+		return false
+	}
+	if h.CellID == "" || v.CellID == "" {
+		return h.Line == v.Root.Line() || h.Line == ""
+	}
+	return h.CellID == v.CellID
+}
+
+// isOfLine reports whether the head belongs to that line, or has neither a line nor a saved state to lose.
+func (h head) isOfLine(cell, line string) bool {
+	return h.Cell == cell && (h.Line == line || h.Line == "" && h.Saved.Epoch == 0)
+}
+
+// areOtherLines reports whether two lines are known to differ. A cell has no line in its first moments.
+func areOtherLines(a, b string) bool { return a != "" && b != "" && a != b }
+
+func (h head) strangerError() error {
+	return fmt.Errorf("%w: cell %q of epoch %d, last renewed by %s", errStranger, h.Cell, h.Epoch, h.By)
+}
+
+// boundHeadCall limits one call for the head. A member gives up a hanging call early, so that it can
+// try again before its cell looks dead.
+func (m *Mirror) boundHeadCall(ctx context.Context) (context.Context, context.CancelFunc) {
+	if m.view().HasLeader && m.headTrouble.Load() == nil {
+		return context.WithTimeout(ctx, headTimeout)
+	}
+	return context.WithTimeout(ctx, slowTimeout)
+}
+
+// readHead returns the head. It returns the empty head only if there is no copy either.
+func (m *Mirror) readHead(ctx context.Context) (head, error) {
+	bounded, cancel := m.boundHeadCall(ctx)
+	defer cancel()
+	value, version, err := m.head.Load(bounded)
+	if err != nil {
+		return head{}, fmt.Errorf("cannot read the mirror's store: %w", err)
+	}
+	if version == "" {
+		m.seen.Store(nil)
+		return head{}, m.rebuildHead(ctx)
+	}
+	h, err := parseHead(value)
+	if err != nil {
+		return head{}, err
+	}
+	h.version = version
+	if old := m.seen.Swap(&h); old == nil || old.Nonce != h.Nonce {
+		m.recheck.Store(true) // Somebody else has written, or the store has gone back.
+	}
+	return h, nil
+}
+
+// rebuildHead gives a missing head back to the cell of the copy. It returns nil only if there is no copy.
+func (m *Mirror) rebuildHead(ctx context.Context) error {
+	s, err := m.readSaved(ctx)
+	if err != nil || s.copy.version == "" {
+		return err
+	}
+	root, err := s.decode()
+	if err != nil {
+		return err
+	}
+	h := head{Cell: root.Cell(), Line: root.Line(), Epoch: root.Epoch(), Phase: running, Saved: s.checkpoint()}
+	return cmp.Or(m.writeHead(ctx, h), errors.New("the mirror's head was missing, and has been rebuilt from the copy"))
+}
+
+// writeHead replaces the head that has h's version.
+func (m *Mirror) writeHead(ctx context.Context, h head) error {
+	ctx, cancel := m.boundHeadCall(ctx)
+	defer cancel()
+	h.Format, h.Nonce = headFormat, rand.Text()
+	value, err := json.Marshal(h)
+	if err == nil {
+		err = m.head.Swap(ctx, h.version, value)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot write to the mirror's store, which may be read-only: %w", err)
+	}
+	h.version = "unknown" // Each write follows a read of its own.
+	m.seen.Store(&h)
+	return nil
+}
+
+// keepHead renews the head while the replica has a Raft leader, and otherwise lets an unchanged head die.
+func (m *Mirror) keepHead() {
+	ctx := m.config.Life.Life()
+	var last string         // the version that the last read has shown
+	var quiet time.Duration // the pauses since that version appeared or a call failed; a hanging store adds nothing
+	for pause := time.Duration(1); ; {
+		began := time.Now()
+		select {
+		case <-time.After(pause):
+		case <-m.headDue:
+		case <-m.config.Life.Halted():
+			return
+		}
+		quiet, pause = quiet+min(pause, time.Since(began)), retryInterval
+		v := m.view()
+		if v.HasLeader && !v.Votes { // so that the load on the store does not grow with the fleet
+			m.headTrouble.Store(nil)
+			m.standsIn.Store(false)
+			continue
+		}
+		if v.HasLeader && v.Root.Line() == "" {
+			bounded, cancel := context.WithTimeout(ctx, retryInterval)
+			_ = m.config.Replica.ProposeKey(bounded) // The next turn tries again.
+			cancel()
+		}
+		h, err := m.readHead(ctx)
+		if h.version != last {
+			last, quiet = h.version, 0
+		}
+		if v = m.view(); err == nil { // The view comes second, so a head from before this node's bootstrap is harmless.
+			err = m.tendHead(ctx, h, v, quiet >= silence)
+		}
+		switch {
+		case m.config.Life.Stopped():
+			return
+		case err == nil && v.HasLeader:
+			pause = renewInterval
+		case err != nil && !errors.Is(err, errStranger):
+			quiet = -pause
+			m.recheck.Store(true) // The store may have failed over, and lost the last save.
+		}
+		m.noteTrouble(&m.headTrouble, err)
+	}
+}
+
+// tendHead takes the step that follows from a head. A follower renews the head if the Raft leader does
+// not, because that replica may lack the option, or may not reach the store.
+func (m *Mirror) tendHead(ctx context.Context, h head, v View, isSilent bool) error {
+	isKin := v.Root != nil && h.isOfLine(m.config.Cell, v.Root.Line())
+	switch {
+	case isKin && h.Line != "" && h.Epoch > v.Root.Epoch():
+		m.config.Life.Fail(fault.RestartableError{
+			Err:  fmt.Errorf("%w: the mirror has passed to a newer cell, of %s, so this one shuts down", fault.ErrWrongCell, h.By),
+			Cure: "restart the process",
+		})
+		return nil
+	case !v.HasLeader:
+		return m.doubt(ctx, h, isSilent)
+	case h.isOwnedBy(v):
+		m.hasOwned = true
+		if !m.isSaver(h, v) {
+			m.standsIn.Store(false)
+			m.progress.learn(h.Saved, h.Epoch)
+			if !v.Leads && h.Phase == running && !isSilent {
+				return nil
+			}
+		}
+	case h.isEmpty():
+	case !isKin || h.Epoch >= v.Root.Epoch():
+		m.progress.forget()
+		return h.strangerError()
+	case !h.isFree() && !m.hasOwned: // This cell has begun without the mirror, so its predecessor may still run.
+		return cmp.Or(m.doubt(ctx, h, isSilent), h.strangerError())
+	}
+	m.standsIn.Store(!v.Leads)
+	return m.writeHead(ctx, m.renewed(h, v))
+}
+
+// isSaver reports whether it is this replica's turn to save. Several savers would be safe, but each
+// would replace the copy of the other.
+func (m *Mirror) isSaver(h head, v View) bool {
+	return v.Root != nil && h.isOwnedBy(v) && h.By == m.config.ID && (v.Leads || !v.HasLeader || m.standsIn.Load())
+}
+
+// doubt takes an unchanged head one phase nearer to its death.
+func (m *Mirror) doubt(ctx context.Context, h head, isSilent bool) error {
+	switch {
+	case h.isFree() || h.Cell != m.config.Cell || !isSilent:
+		return nil
+	case h.Phase == running:
+		h.Phase = doubted
+	default:
+		h.Phase = dead
+	}
+	return m.writeHead(ctx, h)
+}
+
+// renewed returns h as a head which shows that this replica's cell lives.
+func (m *Mirror) renewed(h head, v View) head {
+	if !h.isOwnedBy(v) {
+		m.recheck.Store(true)
+	} else if saved := m.progress.checkpoint(); saved.Epoch != 0 {
+		h.Saved = saved
+	}
+	h.Cell, h.CellID, h.Epoch, h.Phase, h.By = m.config.Cell, v.CellID, v.Root.Epoch(), running, m.config.ID
+	h.Line = cmp.Or(v.Root.Line(), h.Line)
+	return h
+}

@@ -1,0 +1,106 @@
+package mirror
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/chubbygo/chubby/internal/base/life"
+	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/node/rejoin"
+	"github.com/chubbygo/chubby/internal/protocol/register"
+	"github.com/chubbygo/chubby/internal/protocol/witness"
+	"github.com/chubbygo/chubby/internal/state"
+)
+
+// Store is a chubby.Mirror.
+type Store interface {
+	Load(ctx context.Context, name string) (value []byte, version string, err error)
+	Swap(ctx context.Context, name, version string, value []byte) error
+}
+
+// Replica is the incarnation that a Mirror works for. Its methods may be called concurrently.
+type Replica interface {
+	// View does not block.
+	View() View
+	// AwaitIndex waits until the replica has applied the log up to index.
+	AwaitIndex(ctx context.Context, index uint64) (*state.State, error)
+	// ProposeKey gives the cell the key from which its line follows, unless it has one.
+	ProposeKey(ctx context.Context) error
+}
+
+// View is what a replica knows of its cell. It is zero until the replica has caught up.
+type View struct {
+	Root      *state.State
+	CellID    string // "" for a survivor's copy
+	HasLeader bool   // the replica has contact with a Raft leader
+	Leads     bool   // the replica is that leader
+	Votes     bool
+}
+
+// Config is what a Mirror needs.
+type Config struct {
+	Store    Store
+	Cell, ID string
+	Replica  Replica
+	Memory   *rejoin.Memory // takes the saved state before a bootstrap
+	Life     *life.Group    // owns the goroutines
+	Logger   *slog.Logger
+	Gate     *hook.Gate // lets a test pause the calls of the store; may be nil
+}
+
+// Mirror is one incarnation's access to the store. One goroutine looks after the head, and another saves.
+type Mirror struct {
+	config              Config
+	head, copy, changes register.Register
+
+	seen     atomic.Pointer[head] // the last head that was read or written; nil if there is none
+	standsIn atomic.Bool          // this follower renews the head, because the Raft leader does not
+	recheck  atomic.Bool          // the copy or the changes may not be what this replica has last read
+	headDue  chan struct{}        // wakes keepHead
+
+	headTrouble, saveTrouble atomic.Pointer[trouble]
+	progress                 progress
+
+	hasOwned bool      // used by keepHead: a head has named this replica's cell
+	saver    saver     // used by keepSaving, and then by Finish
+	offer    bootstrap // used by the goroutine that looks for the cell
+}
+
+// New returns a Mirror that has not called its store yet.
+func New(c Config) *Mirror {
+	open := func(name string) register.Register { return witness.WithTimeout(storeValue{c.Store, name}, c.Gate) }
+	return &Mirror{
+		config: c, head: open("head"), copy: open("copy"), changes: open("changes"),
+		headDue: make(chan struct{}, 1),
+	}
+}
+
+// Start begins to look after the mirror, until the incarnation stops.
+func (m *Mirror) Start() {
+	m.config.Life.TryGo(m.keepHead)
+	m.config.Life.TryGo(m.keepSaving)
+}
+
+// view returns the replica's view, and notes the writes in it for the lag.
+func (m *Mirror) view() View {
+	v := m.config.Replica.View()
+	if v.Root != nil {
+		m.progress.observe(v.Root.DataIndex())
+	}
+	return v
+}
+
+// storeValue is one value of a Store.
+type storeValue struct {
+	store Store
+	name  string
+}
+
+func (v storeValue) Load(ctx context.Context) ([]byte, string, error) {
+	return v.store.Load(ctx, v.name)
+}
+
+func (v storeValue) Swap(ctx context.Context, version string, value []byte) error {
+	return v.store.Swap(ctx, v.name, version, value)
+}

@@ -1,0 +1,80 @@
+package mirror
+
+import (
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/chubbygo/chubby/internal/node/risk"
+)
+
+const (
+	troubleAfter = 10 * time.Second // errors that last so long are a risk
+	lagMax       = 30 * time.Second // so is an unsaved write of this age
+)
+
+var (
+	errStranger = errors.New("this cell saves nothing, because the mirror has the keys of another cell")
+	errUnowned  = errors.New("the mirror's head is not known to name this cell and this replica")
+)
+
+// trouble is a run of errors.
+type trouble struct {
+	err    error
+	since  time.Time
+	isRisk bool
+}
+
+func (t *trouble) risk() risk.Risk {
+	if errors.Is(t.err, errStranger) {
+		return risk.Risk{Cause: t.err.Error(), Fix: "if the mirror is another service's, give this one its own. " +
+			"To keep the mirror's keys and lose this cell's, stop all replicas, and then start them. " +
+			"To keep this cell's keys and lose the mirror's, delete the mirror's copy and changes, and then its head"}
+	}
+	return risk.Risk{Cause: t.err.Error(), Fix: "repair the store, or make the cell's data smaller if it is too large. " +
+		"Until then keep the replicas running, because the mirror lacks the newest writes"}
+}
+
+// noteTrouble records the result of a loop's last turn, and logs a risk when it begins.
+func (m *Mirror) noteTrouble(last *atomic.Pointer[trouble], err error) {
+	if err == nil {
+		last.Store(nil)
+		return
+	}
+	t, old := &trouble{err: err, since: time.Now()}, last.Load()
+	if old != nil {
+		t.since = old.since
+		t.isRisk = time.Since(t.since) >= troubleAfter
+	}
+	if last.Store(t); t.isRisk && !old.isRisk {
+		r := t.risk()
+		m.config.Logger.Warn("a setting puts the cell at risk", "option", string(risk.Mirror), "cause", r.Cause, "cure", r.Fix)
+	}
+}
+
+// Risk returns why the mirror may lack keys, and whether there is such a reason.
+func (m *Mirror) Risk() (risk.Risk, bool) {
+	for _, t := range []*trouble{m.headTrouble.Load(), m.saveTrouble.Load()} {
+		if t != nil && t.isRisk {
+			return t.risk(), true
+		}
+	}
+	if lag, _ := m.Lag(); lag > lagMax {
+		return risk.Risk{
+			Cause: fmt.Sprintf("the mirror lacks the writes of the last %v", lag.Round(time.Second)),
+			Fix:   fmt.Sprintf("write fewer or smaller keys, or use a faster store; at most %d KiB/s are saved", bytesPerSecond>>10),
+		}, true
+	}
+	return risk.Risk{}, false
+}
+
+// Lag returns the age of the oldest write that the mirror is not known to have, and whether this replica
+// should save it. Other replicas return 0, because they learn of saves only late, or not at all.
+func (m *Mirror) Lag() (lag time.Duration, saves bool) {
+	v, h := m.view(), m.seen.Load()
+	if v.Leads || h != nil && m.isSaver(*h, v) {
+		return m.progress.lag(), true
+	}
+	return 0, false
+}

@@ -1,0 +1,110 @@
+package mirror
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"testing"
+
+	"github.com/chubbygo/chubby/internal/node/epoch"
+	"github.com/chubbygo/chubby/internal/state"
+	"github.com/chubbygo/chubby/internal/state/command"
+)
+
+// sampleValues returns a copy with the key /a, and its changes with the key /b.
+func sampleValues(t testing.TB) (s saved) {
+	m := state.NewMachine(state.New("orders", 7))
+	set := func(path string) *state.State {
+		c := command.Command{Kind: command.KindSet, Path: path, Data: []byte("x")}
+		if _, err := m.Apply(m.State().Index()+1, 1, command.Append(nil, &c)); err != nil {
+			t.Fatal(err)
+		}
+		root, _ := m.Publish()
+		return root
+	}
+	base, next := set("/a"), set("/b")
+	encode := func(l label, write func(io.Writer) error) value {
+		v, err := encodeValue(l, write)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return stored(v.bytes)
+	}
+	s.copy = encode(labelOf(base), func(w io.Writer) error { return epoch.Write(context.Background(), w, base) })
+	tracked, l := state.NewChanges(base), labelOf(next)
+	tracked.Advance(next)
+	l.Copy = s.copy.Nonce
+	s.changes = encode(l, func(w io.Writer) error {
+		_, _, err := tracked.Write(w)
+		return err
+	})
+	return s
+}
+
+// stored returns the value that a store with these bytes gives.
+func stored(b []byte) value { return value{label: parseLabel(b), bytes: b, version: "1"} }
+
+// Changes apply to their own copy, and not to another copy of the very same state.
+func TestChangesOfAnotherCopyAreNotApplied(t *testing.T) {
+	s := sampleValues(t)
+	for want, s := range map[int]saved{2: s, 1: {sampleValues(t).copy, s.changes}} {
+		if root, err := s.decode(); err != nil || root.Counts().Entries != want {
+			t.Errorf("got %v, want %d keys", err, want)
+		}
+	}
+}
+
+// With any one byte wrong, the values give their state or an error, and never an older state.
+func TestDamagedValueGivesNoOtherState(t *testing.T) {
+	good := sampleValues(t)
+	flip := func(v value, at int) value {
+		b := bytes.Clone(v.bytes)
+		b[at%len(b)] ^= 1
+		return stored(b)
+	}
+	for at := range max(len(good.copy.bytes), len(good.changes.bytes)) {
+		for _, s := range []saved{{flip(good.copy, at), good.changes}, {good.copy, flip(good.changes, at)}} {
+			if root, err := s.decode(); err == nil && root.Counts().Entries != 2 {
+				t.Fatalf("byte %d: got %d keys", at, root.Counts().Entries)
+			}
+		}
+	}
+}
+
+// checkDecode fails if values give another state than their labels say.
+func checkDecode(t *testing.T, s saved) {
+	if root, err := s.decode(); err == nil && positionOf(root) != s.newest().position {
+		t.Fatalf("got %v under the label %v", positionOf(root), s.newest())
+	}
+}
+
+func FuzzCopy(f *testing.F) {
+	good := sampleValues(f)
+	f.Add(good.copy.bytes)
+	f.Fuzz(func(t *testing.T, b []byte) { checkDecode(t, saved{stored(b), good.changes}) })
+}
+
+func FuzzChanges(f *testing.F) {
+	good := sampleValues(f)
+	f.Add(good.changes.bytes)
+	f.Fuzz(func(t *testing.T, b []byte) { checkDecode(t, saved{good.copy, stored(b)}) })
+}
+
+// A head that can be read can also be written again, because its next owner does that.
+func FuzzHead(f *testing.F) {
+	f.Add([]byte(`{"ChubbyMirror":1,"Cell":"orders","Epoch":7,"Phase":"running","Saved":{"Epoch":7,"Time":"2027-01-01T00:00:00Z"}}`))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		h, err := parseHead(b)
+		if err != nil {
+			return
+		}
+		h.Saved.Time = h.Saved.Time.UTC()
+		if b, err = json.Marshal(h); err != nil {
+			return // writeHead reports a time that JSON cannot express
+		}
+		if again, err := parseHead(b); err != nil || again.Epoch != h.Epoch || again.Saved.position != h.Saved.position {
+			t.Fatalf("got %+v and %v, want %+v", again, err, h)
+		}
+	})
+}

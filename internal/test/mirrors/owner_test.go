@@ -1,0 +1,174 @@
+package mirrors
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/memmirror"
+)
+
+// New replicas with a wrong Join wait while the old cell runs, and take over at once when it has closed.
+func TestWrongJoinWaitsAndTakesOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		link := newLink()
+		old := startFilled(t, using(link))
+		next := startGroup(t, using(link))
+		next.wantWait("running cell", "Join", "secret")
+		for i := range 3 {
+			old.set(fmt.Sprint(i))
+			old.Stop(i)
+		}
+		next.want("2", 5*time.Second)
+	})
+}
+
+func TestRolloutOfNewSecretKeepsKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		secret := "a"
+		g := startFilled(t, using(newLink()), func(o *chubby.Options) { o.Secret = []byte(strings.Repeat(secret, 32)) })
+		secret = "b"
+		g.roll(5 * time.Second)
+		g.want("1", 20*time.Second)
+	})
+}
+
+// A rollout that changes Cell stalls, and rolling back brings the keys back.
+func TestOtherCellNameWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		name := "local"
+		g := startFilled(t, using(newLink()), func(o *chubby.Options) { o.Cell = name })
+		name = "orders"
+		g.roll(5 * time.Second)
+		g.wantWait("local", "orders")
+		name = "local"
+		g.roll(time.Second)
+		g.want("1", 20*time.Second)
+	})
+}
+
+// Of two groups that start at the same moment, only one ever has a cell.
+func TestOnlyOneOfTwoGroupsBootstraps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		link := newLink()
+		a, b := startGroup(t, using(link)), startGroup(t, using(link))
+		cells := map[string]bool{}
+		for range 200 {
+			time.Sleep(50 * time.Millisecond)
+			for _, n := range append(a.Nodes(), b.Nodes()...) {
+				if s := n.Status(); s.Epoch > 0 {
+					cells[s.CellID] = true
+				}
+			}
+		}
+		if len(cells) != 1 {
+			t.Fatalf("got %d cells", len(cells))
+		}
+	})
+}
+
+// No outage of the store for everybody lets waiting replicas replace the running cell, however long it lasts.
+func TestOutageForEverybodyKillsNoCell(t *testing.T) {
+	for name, spoil := range storeFaults {
+		inBubble(t, name, func(t *testing.T) {
+			link := newLink()
+			old := startFilled(t, using(link))
+			next := startGroup(t, using(link))
+			epoch := old.Node(0).Status().Epoch
+			for _, seconds := range []time.Duration{5, 9, 13, 22} {
+				spoil(link, true)
+				time.Sleep(seconds * time.Second)
+				spoil(link, false)
+				time.Sleep(12 * time.Second)
+				if old.Node(0).Status().Epoch != epoch || next.Node(0).Status().CellID != "" {
+					t.Fatalf("an outage of %d s has replaced the cell", seconds)
+				}
+			}
+		})
+	}
+}
+
+// If only the Raft leader misses the store, a follower shows that the cell lives, and saves.
+func TestFollowerStandsInForLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := new(memmirror.Store)
+		links := map[string]*memmirror.Link{"n0": store.NewLink(), "n1": store.NewLink(), "n2": store.NewLink()}
+		old := startFilled(t, func(o *chubby.Options) { o.Mirror = links[o.ID] })
+		next := startGroup(t, using(store.NewLink()))
+		links[old.Leader().Status().ID].Hangs.Store(true)
+		next.wantWait("running cell")
+		old.set("2")
+		time.Sleep(2 * time.Second)
+		all(old.Crash)
+		next.want("2", 20*time.Second)
+	})
+}
+
+// A cell that alone misses the store is replaced by waiting replicas. When it sees the store again, it saves nothing and gives up.
+func TestReplacedCellGivesUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		link := newLink()
+		old := startFilled(t, using(link))
+		link.Down.Store(true)
+		next := startGroup(t, using(link.Store.NewLink()))
+		next.want("1", 20*time.Second)
+		next.set("new")
+		for range 50 {
+			old.set("stale")
+		}
+		link.Down.Store(false)
+		old.wantWait("running cell")
+		all(next.Crash)
+		old.want("new", 20*time.Second)
+	})
+}
+
+// Production gets the mirror of staging, whose cell has the same name. Neither loses its keys, whichever is the younger.
+func TestCellOfAnotherLineIsStranger(t *testing.T) {
+	for _, stagingRuns := range []bool{true, false} {
+		inBubble(t, fmt.Sprint("staging runs: ", stagingRuns), func(t *testing.T) {
+			link, on := newLink(), false
+			startProduction := func() group {
+				return startFilled(t, func(o *chubby.Options) {
+					if on {
+						o.Mirror = link
+					}
+				})
+			}
+			var production group
+			if stagingRuns {
+				production = startProduction()
+			}
+			staging := startFilled(t, using(link))
+			staging.set("staging")
+			if !stagingRuns {
+				all(staging.Stop)
+				production = startProduction()
+			}
+			on = true
+			production.roll(10 * time.Second)
+			production.want("1", time.Second)
+			production.wantRisk("another cell")
+			if !stagingRuns {
+				if head := link.Store.Values()["head"]; !strings.Contains(head, "closed") {
+					t.Fatalf("the head is now %s", head)
+				}
+				link.Store.Edit(func(v memmirror.Values) { delete(v, "head") })
+				time.Sleep(20 * time.Second)
+			}
+			staging.restartAll(staging.Stop)
+			staging.want("staging", 20*time.Second)
+
+			// The risk's advice for keeping production's keys.
+			all(staging.Stop)
+			link.Store.Restore(nil)
+			time.Sleep(8 * time.Second)
+			production.wantRisk("")
+			production.restartAll(production.Stop)
+			production.want("1", 5*time.Second)
+		})
+	}
+}
