@@ -172,3 +172,76 @@ func TestCellOfAnotherLineIsStranger(t *testing.T) {
 		})
 	}
 }
+
+// A Raft leader that closes while its followers are paused does not free the head for waiting replicas.
+func TestClosingLeaderLeavesHeadRunning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		link := newLink()
+		g := startFilled(t, using(link))
+		leader := g.Index(g.Leader())
+		next := startGroup(t, using(link))
+		time.Sleep(5 * time.Second)
+		g.Stall((leader + 1) % 3)
+		g.Stall((leader + 2) % 3)
+		g.Stop(leader)
+		if head := link.Store.Values()["head"]; strings.Contains(head, "closed") || next.Node(0).Status().CellID != "" {
+			t.Fatalf("the paused voters may resume, but the head is %s", head)
+		}
+	})
+}
+
+// A cell that was replaced while it missed the store saves nothing, even before its successor has saved.
+func TestFormerOwnerSavesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		link := newLink()
+		old := startFilled(t, using(link))
+		link.Down.Store(true)
+		old.set("stale")
+		nextLink := link.Store.NewLink()
+		holdWrites(t, nextLink, "changes")
+		startGroup(t, using(nextLink)).want("1", 20*time.Second)
+		link.Store.TakeTraffic()
+		link.Down.Store(false)
+		time.Sleep(10 * time.Second)
+		if traffic := link.Store.TakeTraffic(); traffic["changes"].Writes+traffic["copy"].Writes > 0 {
+			t.Fatalf("got %v", traffic)
+		}
+	})
+}
+
+// A replica that was cut off closes last, and does not replace the newer keys in the mirror.
+func TestOlderSurvivorSavesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := startFilled(t, using(newLink()))
+		g.Partition([]int{2})
+		time.Sleep(5 * time.Second)
+		g.set("2")
+		time.Sleep(2 * time.Second)
+		g.crashQuorum()
+		g.Stop(2)
+		g.Heal()
+		all(g.Restart)
+		g.want("2", 30*time.Second)
+	})
+}
+
+// A cell with fast clocks has granted a lock, but saved nothing. The next cell's epoch is still the greater one.
+func TestEpochExceedsThatOfTheHead(t *testing.T) {
+	link := newLink()
+	var before uint64
+	synctest.Test(t, func(t *testing.T) { all(startFilled(t, using(link)).Stop) })
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Hour)
+		unable := link.Store.NewLink()
+		holdWrites(t, unable, "changes")
+		g := startGroup(t, using(unable))
+		g.want("1", 5*time.Second)
+		before = g.Node(0).Status().Epoch
+	})
+	synctest.Test(t, func(t *testing.T) {
+		g := startGroup(t, using(link))
+		if g.want("1", 20*time.Second); g.Node(0).Status().Epoch <= before {
+			t.Errorf("epoch %d follows %d", g.Node(0).Status().Epoch, before)
+		}
+	})
+}
