@@ -84,6 +84,37 @@ func TestResumedWatchLagsAfterSetACL(t *testing.T) {
 	})
 }
 
+// A watch that is behind gets ErrLagged in place of a deletion, if the key has moved to another list that names the watcher.
+func TestSlowWatchLagsAfterChangeOfList(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c guardedCell, reader *chubby.Client, principal string) {
+		c.createDir("/app/team", chubby.ACLNames{Read: "ops"})
+		c.set("/acl/ops", "n0\n"+principal)
+		deletion := c.set("/app/team/key", "old") + 1
+		must(t, c.admin.Delete(t.Context(), "/app/team/key"))
+		c.setACL("/app/team", rootNames)
+		c.set("/acl/ops", "n0")
+		for _, path := range []string{"/app", "/app/team", "/app/team/key"} {
+			wantHistory(t, reader, path, deletion, chubby.ErrLagged)
+		}
+	})
+	runCase(t, "running", func(t *testing.T) {
+		c := newGuardedCell(t, 3)
+		c.createDir("/app/team", chubby.ACLNames{Read: "ops"})
+		c.set("/acl/ops", "n0\nn1")
+		c.set("/app/team/key", "old")
+		events := c.Node(1).Watch(within(t, time.Minute), "/app", chubby.WatchOptions{Recursive: true})
+		must(t, c.admin.Delete(t.Context(), "/app/team/key"))
+		c.setACL("/app/team", rootNames)
+		c.set("/acl/ops", "n0")
+		must(t, errOf(c.Node(1).Stat(t.Context(), "/app"))) // The node has applied all of that.
+		for e, err := range events {
+			if !errors.Is(err, chubby.ErrLagged) && e.Kind != chubby.EventLeaderChanged {
+				t.Fatalf("got %v %s and %v, want ErrLagged", e.Kind, e.Path, err)
+			}
+		}
+	})
+}
+
 // A slow Observe that finds events from while it had no right reads the state once, and then waits again.
 func TestObserveWaitsAgainAfterItsRightReturns(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c guardedCell, reader *chubby.Client, principal string) {
