@@ -286,7 +286,7 @@ func TestShardsInstanceRejoinsAfterFullDisk(t *testing.T) {
 func TestShardsRejectInvalidArguments(t *testing.T) {
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		c := cell.Leader().Client
-		for _, parts := range [][]string{nil, {""}, {"a/b"}, {"a", "b", "a"}, recipes.Numbered(100_000)} {
+		for _, parts := range [][]string{nil, {""}, {"a/b"}, {"a", "b", "a"}, {"\xa0", "\xc0"}, {"\xa0", "\ufffd"}, recipes.Numbered(100_000)} {
 			_, err := recipes.NewShards(c, "/work", parts)
 			wantErr(t, err, chubby.ErrBadOptions)
 		}
