@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/fence"
@@ -36,6 +37,7 @@ type ledger struct {
 type write struct {
 	path     string
 	revision uint64
+	at       time.Time
 }
 
 // writesUpTo returns the acknowledged writes that a node has applied if it has reached revision.
@@ -82,7 +84,7 @@ func (l *ledger) writeOnce(ctx context.Context, p *process) error {
 		path := fmt.Sprint(ledgerDir, "/", number)
 		s, err := p.node.Set(ctx, path, nil)
 		if err == nil {
-			l.runIfChecked(era, func() { l.acked = append(l.acked, write{path, s.Revision}) })
+			l.runIfChecked(era, func() { l.acked = append(l.acked, write{path, s.Revision, time.Now()}) })
 		}
 		return err
 	}

@@ -58,7 +58,7 @@ var steps = []step{
 	{name: "most pods lost", fits: isDeployment, take: (*fleet).loseMostPods, noFaults: true},
 	{name: "restart in place", fits: isDeployment, take: (*fleet).restartSomePods, noFaults: true},
 	{name: "cached name", fits: both(isDeployment, hasRoom), take: (*fleet).restartBehindCachedName, noFaults: true},
-	{name: "same revision", fits: isDiskless, take: (*fleet).repeatRevision, noFaults: true},
+	{name: "same revision", fits: both(isDiskless, lacksMirror), take: (*fleet).repeatRevision, noFaults: true},
 	{name: "zone outage", fits: both(ignoresZones, hasNoSecret), take: (*fleet).loseZones, noFaults: true},
 	{name: "each zone lost", fits: spreadsVotes, take: (*fleet).loseEachZone, noFaults: true},
 	{name: "removed while cut off", fits: isDeployment, take: (*fleet).cutOffReplica, noFaults: true},
@@ -85,6 +85,7 @@ var steps = []step{
 func always(*fleet) bool             { return true }
 func isDiskless(f *fleet) bool       { return f.config.diskless() }
 func isDeployment(f *fleet) bool     { return isDiskless(f) && hasThreeVoters(f) }
+func lacksMirror(f *fleet) bool      { return f.mirror == nil }
 func hasDisks(f *fleet) bool         { return !f.config.diskless() }
 func hasNoSecret(f *fleet) bool      { return !f.config.secret }
 func hasRoom(f *fleet) bool          { return len(f.replicas()) < 5 }
@@ -143,11 +144,13 @@ func (f *fleet) undoMissingImage() {
 	f.rollOut(n, s)
 }
 
-// restartAll stops all replicas together and restarts them. A diskless cell comes back empty.
+// restartAll stops all replicas together and restarts them. A diskless cell comes back empty, unless it has a mirror.
 func (f *fleet) restartAll() {
 	all, how := f.replicas(), pick(f.rng, closed, killed, powerCut)
 	if isDiskless(f) {
-		f.allowDataLoss()
+		if lacksMirror(f) || how != closed || f.faults != nil {
+			f.allowDataLoss()
+		}
 		f.removeReplicas(how, all...)
 		all = f.createReplicas(len(all), f.version)
 	} else {

@@ -1,0 +1,264 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/memmirror"
+)
+
+// This file gives a fleet without disks a mirror, and checks "What can still be lost" in docs/mirror.md.
+// Whatever destroys the cell, the next one must have each write that the mirror was reported to have.
+// While the store works, that report must cover all but the last two seconds.
+
+const (
+	mirrorLagMax   = 2 * time.Second  // while the store and the cell are well
+	mirrorLateMax  = 14 * time.Second // how late a write can arrive; less than the wait at the end of a run
+	mirrorHealTime = 30 * time.Second // covers calls that have to time out first
+)
+
+// mirrorSteps are the further steps of a fleet with a mirror.
+var mirrorSteps = []step{
+	{name: "mirror outage", fits: always, take: (*fleet).updateWithoutMirror, noFaults: true},
+	{name: "all stop without the mirror", fits: always, take: (*fleet).stopAllWithoutMirror, noFaults: true},
+	{name: "mirror goes back", fits: always, take: (*fleet).setMirrorBack, noFaults: true},
+	{name: "crash of all", fits: always, take: (*fleet).crashAll, noFaults: true},
+	{name: "wrong Join", fits: hasRoom, take: (*fleet).rollOutWrongJoin, noFaults: true},
+	{name: "cell misses the mirror", fits: hasRoom, take: (*fleet).replaceCutOffCell, noFaults: true, last: true},
+}
+
+// mirrorFault is the way in which the store fails.
+type mirrorFault string
+
+const (
+	mirrorWorks    mirrorFault = ""
+	mirrorDown     mirrorFault = "is down"
+	mirrorHangs    mirrorFault = "hangs"
+	mirrorReadOnly mirrorFault = "is read-only"
+	mirrorFlaky    mirrorFault = "loses and delays requests and responses"
+)
+
+// fleetMirror is the store of a fleet.
+type fleetMirror struct {
+	store memmirror.Store
+
+	// Only the operator uses these fields.
+	saved   []write            // what the mirror was last reported to have
+	backups []memmirror.Values // of the store, after each step
+
+	mu    sync.Mutex
+	fault mirrorFault
+	rng   *rand.Rand
+}
+
+func (f *fleet) addMirror(seed uint64) { f.mirror = &fleetMirror{rng: rand.New(rand.NewPCG(seed, 90))} }
+
+func (f *fleet) setMirrorFault(fault mirrorFault) {
+	f.logf("the mirror's store: %q", fault)
+	f.mirror.mu.Lock()
+	defer f.mirror.mu.Unlock()
+	f.mirror.fault = fault
+}
+
+// draw returns the present fault, and for mirrorFlaky a delay and one of four outcomes.
+func (m *fleetMirror) draw() (fault mirrorFault, delay time.Duration, outcome int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.fault, upTo(m.rng, mirrorLateMax), m.rng.IntN(4)
+}
+
+// mirrorLink is one process's chubby.Mirror.
+type mirrorLink struct{ *link }
+
+func (l mirrorLink) travel(ctx context.Context, fault mirrorFault) error {
+	if fault == mirrorHangs {
+		<-ctx.Done()
+	}
+	pause(ctx, 5*time.Millisecond)
+	if fault == mirrorDown || l.dead.Load() || l.replica.missesMirror.Load() {
+		return errors.New("the store is down")
+	}
+	return ctx.Err()
+}
+
+func (l mirrorLink) Load(ctx context.Context, name string) ([]byte, string, error) {
+	fault, delay, _ := l.fleet.mirror.draw()
+	if err := l.travel(ctx, fault); err != nil {
+		return nil, "", err
+	}
+	value, version, err := l.fleet.mirror.store.Load(ctx, name)
+	if fault == mirrorFlaky {
+		pause(ctx, delay/10)
+	}
+	return value, version, errors.Join(err, ctx.Err())
+}
+
+func (l mirrorLink) Swap(ctx context.Context, name, version string, value []byte) error {
+	fault, delay, outcome := l.fleet.mirror.draw()
+	value = slices.Clone(value)
+	write := func() error { return l.fleet.mirror.store.Swap(ctx, name, version, value) }
+	switch err := l.travel(ctx, fault); {
+	case err != nil:
+		return err
+	case fault == mirrorReadOnly:
+		return errReadOnly
+	case fault == mirrorFlaky && outcome == 0:
+		return errors.Join(write(), errors.New("the response is lost"))
+	case fault == mirrorFlaky && outcome == 1:
+		time.AfterFunc(delay, func() { _ = write() })
+		return errors.New("the request is late")
+	case fault == mirrorFlaky:
+		defer pause(ctx, delay/10)
+	}
+	return write()
+}
+
+// noteMirrored records the writes that the Raft leader reports as saved, and returns its lag.
+func (f *fleet) noteMirrored() time.Duration {
+	s := f.leaderStatus()
+	if !s.Mirror.Saves {
+		return healTime
+	}
+	before := time.Now().Add(-s.Mirror.Lag)
+	f.mirror.saved = slices.DeleteFunc(f.ledger.writesUpTo(s.Revision), func(w write) bool { return !w.at.Before(before) })
+	return s.Mirror.Lag
+}
+
+// awaitMirror demands that the mirror of a whole cell catches up.
+func (f *fleet) awaitMirror() {
+	if f.mirror == nil {
+		return
+	}
+	began := time.Now() // A cell can have a small lag merely because it is young, so an older write must be saved.
+	if !poll(mirrorHealTime, 300*time.Millisecond, func() bool {
+		lag := f.noteMirrored()
+		return lag <= mirrorLagMax && lag < time.Since(began)
+	}) {
+		f.fatalf("the mirror does not catch up: %+v", f.leaderStatus().Risks)
+	}
+	f.mirror.backups = append(f.mirror.backups, f.mirror.store.Values())
+}
+
+// replaceAll ends all replicas at the same moment, and starts new ones.
+func (f *fleet) replaceAll(how ending) {
+	n := len(f.replicas())
+	f.removeReplicas(how, f.replicas()...)
+	f.startAll(f.createReplicas(n, f.version))
+}
+
+// crashAll kills a well cell at a random moment, which may lose only the last writes.
+func (f *fleet) crashAll() {
+	f.sleep(5 * time.Second)
+	if lag := f.noteMirrored(); lag > mirrorLagMax {
+		f.fatalf("the mirror is %v behind", lag)
+	}
+	f.allowDataLoss()
+	f.replaceAll(pick(f.rng, killed, powerCut))
+}
+
+// updateWithoutMirror rolls out a version while the store fails. The cell must not notice, apart from a risk.
+func (f *fleet) updateWithoutMirror() {
+	fault := pick(f.rng, mirrorDown, mirrorHangs, mirrorReadOnly, mirrorFlaky)
+	f.setMirrorFault(fault)
+	if oneIn(f.rng, 2) {
+		f.update(closed)
+	}
+	hasRisk := func() bool {
+		return slices.ContainsFunc(f.leaderStatus().Risks, func(r chubby.Risk) bool { return r.Option == "Mirror" })
+	}
+	if !poll(mirrorHealTime, time.Second, hasRisk) && fault != mirrorFlaky {
+		f.fatalf("the store %s, and the Raft leader reports no risk", fault)
+	}
+	f.setMirrorFault(mirrorWorks)
+	f.heal()
+	f.crashAll()
+}
+
+// stopAllWithoutMirror loses what was not saved before the store failed, and nothing else. No cell may
+// begin while the store takes no writes.
+func (f *fleet) stopAllWithoutMirror() {
+	fault := pick(f.rng, mirrorDown, mirrorHangs, mirrorReadOnly, mirrorFlaky)
+	f.setMirrorFault(fault)
+	f.sleep(20 * time.Second)
+	f.allowDataLoss()
+	f.replaceAll(pick(f.rng, closed, killed))
+	f.sleep(30 * time.Second)
+	if s := f.leaderStatus(); s.ID != "" && fault != mirrorFlaky {
+		f.fatalf("%s leads a new cell, although the store %s", s.ID, fault)
+	}
+	f.setMirrorFault(mirrorWorks)
+}
+
+// setMirrorBack restores an old backup of the store. The running cell must repair it.
+func (f *fleet) setMirrorBack() {
+	f.mirror.store.Restore(pick(f.rng, append(f.mirror.backups, nil)...))
+	time.Sleep(6 * time.Second)
+	f.crashAll()
+}
+
+// startUnlisted starts a second group of replicas, whose Join has only their own addresses.
+func (f *fleet) startUnlisted() []*replica {
+	group := make([]*replica, len(f.replicas()))
+	var addrs []string
+	for i := range group {
+		group[i] = f.addReplica(&replica{version: f.version, isUnlisted: true})
+		addrs = append(addrs, group[i].addr())
+	}
+	for _, r := range group {
+		r.join = addrs
+	}
+	f.startAll(group)
+	return group
+}
+
+// rollOutWrongJoin lets a second group wait, also through an outage of the store. When the old replicas
+// close, it must take over with every write.
+func (f *fleet) rollOutWrongJoin() {
+	old := f.replicas()
+	next := f.startUnlisted()
+	f.sleep(20 * time.Second)
+	f.setMirrorFault(pick(f.rng, mirrorWorks, mirrorDown, mirrorHangs, mirrorReadOnly))
+	f.sleep(30 * time.Second)
+	f.setMirrorFault(mirrorWorks)
+	time.Sleep(15 * time.Second)
+	for _, r := range next {
+		if s := r.process.Load().node.Status(); s.CellID != "" || !strings.Contains(s.Waits, "mirror") {
+			f.fatalf("%s has a wrong Join, and is in the cell %q: %s", r, s.CellID, s.Waits)
+		}
+	}
+	f.removeReplicas(closed, old...)
+	f.awaitReady(next...)
+	f.replaceAll(closed)
+}
+
+// replaceCutOffCell keeps only the running cell from the store, while a second group waits. Both then
+// lead. The second has what was saved, and the first gives up when it reaches the store again.
+func (f *fleet) replaceCutOffCell() {
+	old := f.replicas()
+	next := f.startUnlisted()
+	f.allowDataLoss()
+	f.ledger.allowTwoLeaders()
+	for _, r := range old {
+		r.missesMirror.Store(true)
+	}
+	f.awaitReady(next...)
+	for _, r := range old {
+		r.missesMirror.Store(false)
+	}
+	if !poll(healTime, time.Second, func() bool {
+		return !slices.ContainsFunc(old, func(r *replica) bool { return r.process.Load().node.Status().CellID != "" })
+	}) {
+		f.fatalf("the replaced cell does not give up")
+	}
+	f.removeReplicas(killed, old...)
+	f.forbidDataLoss()
+	if err := f.checkWrites(next[0].process.Load()); err != nil {
+		f.fatalf("%s: %v", next[0], err)
+	}
+}
