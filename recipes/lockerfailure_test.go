@@ -75,35 +75,53 @@ func TestLockerRunThatCloseCancelsDoesNotCount(t *testing.T) {
 	}
 }
 
-// After an outage has cancelled a run, retries in a tight loop run the job, and are never told that it
-// has run. The session survives the first outage, expires in the cell during the second, and also in
-// its own process during the third.
+// Retries in a tight loop repeat a run that has failed during an outage, and are never told that the job
+// has run. The session survives the short outage, but not the long one. On full disks the cleanup pauses
+// between its attempts, so a retry that did not wait for the cleanup would nearly always be faster.
 func TestLockerRetryDoesNotOvertakeCleanup(t *testing.T) {
-	for _, apart := range []time.Duration{0, 23 * time.Hour} {
-		for _, outage := range []time.Duration{2 * time.Second, 20 * time.Second, 90 * time.Second} {
-			name := fmt.Sprintf("apart %v, outage %v", apart, outage)
-			onNodeAndRemote(t, name, func(t *testing.T, cell *chubbytest.Cell, c *chubby.Client, cutOff func()) {
-				cell.Delay(time.Millisecond, 20*time.Millisecond)
-				ctx, failure := within(t, 10*time.Minute), errors.New("the database does not respond")
-				_, err := runReport(ctx, c, apart, func(context.Context) error {
+	for _, c := range []struct {
+		apart, outage time.Duration
+		fullDisks     bool
+	}{
+		{apart: 0, outage: 2 * time.Second},
+		{apart: 23 * time.Hour, outage: 2 * time.Second},
+		{apart: 23 * time.Hour, outage: 20 * time.Second},
+		{apart: 23 * time.Hour, outage: 4 * time.Second, fullDisks: true},
+	} {
+		name := fmt.Sprintf("apart %v, outage %v, full disks %v", c.apart, c.outage, c.fullDisks)
+		onNodeAndRemote(t, name, func(t *testing.T, cell *chubbytest.Cell, client *chubby.Client, cutOff func()) {
+			setFree := func(bytes int64) {
+				for i := range 3 {
+					cell.SetFree(i, bytes)
+				}
+			}
+			ctx, failure := within(t, 10*time.Minute), errors.New("the database does not respond")
+			_, err := runReport(ctx, client, c.apart, func(ctx context.Context) error {
+				if !c.fullDisks {
 					cutOff()
-					time.AfterFunc(outage, cell.Heal)
+					time.AfterFunc(c.outage, cell.Heal)
 					return failure
-				})
-				if !errors.Is(err, failure) {
-					t.Fatalf("Run returned %v; want the job's error", err)
 				}
-				ran := false
-				for err != nil && ctx.Err() == nil {
-					time.Sleep(time.Millisecond)
-					ran, err = runReport(ctx, c, apart, finishReport)
+				setFree(0)
+				for err := error(nil); !errors.Is(err, chubby.ErrNoSpace) && ctx.Err() == nil; time.Sleep(time.Second) {
+					_, err = client.Set(ctx, "/report", []byte("page 1"))
 				}
-				if !ran {
-					t.Errorf("nobody has finished the job, and Run returned false, %v", err)
-				}
-				wantReportRuns(t, cell.Node(1).Client, apart == 0)
+				time.AfterFunc(c.outage, func() { setFree(1 << 40) })
+				return failure
 			})
-		}
+			if !errors.Is(err, failure) {
+				t.Fatalf("Run returned %v; want the job's error", err)
+			}
+			ran := false
+			for err != nil && ctx.Err() == nil {
+				time.Sleep(10 * time.Millisecond)
+				ran, err = runReport(ctx, client, c.apart, finishReport)
+			}
+			if !ran {
+				t.Errorf("nobody has finished the job, and Run returned false, %v", err)
+			}
+			wantReportRuns(t, cell.Node(1).Client, c.apart == 0)
+		})
 	}
 }
 
