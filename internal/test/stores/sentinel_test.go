@@ -72,6 +72,25 @@ func TestRedisWorksBesideFrozenSentinel(t *testing.T) {
 	}
 }
 
+// New terms move to the primary that Sentinel names but has not announced, although the former one has enough replicas.
+func TestRedisNewTermAsksSentinel(t *testing.T) {
+	t.Parallel()
+	former, _ := startReplicated(t, 1)
+	next := startRedis(t)
+	sentinel, addr := startSentinel(t, former, 1)
+	l, generation := redisList(t, connectBySentinel(t, addr, time.Minute)), uint64(1)
+	l.mustLead(t, grant(epoch, generation))
+	must(t, sentinel.Remove(t.Context(), "jobs").Err())
+	must(t, sentinel.Monitor(t.Context(), "jobs", "127.0.0.1", portOf(next), "1").Err())
+	await(t, func(ctx context.Context) error { // on a busy machine, the response can be too late for a term
+		generation++
+		if _, _, err := l.lead(ctx, grant(epoch, generation)); err != nil || next.DBSize(ctx).Val() == 0 {
+			return errors.Join(err, errors.New("the term has begun on the former primary"))
+		}
+		return nil
+	})
+}
+
 // A planned failover of Sentinel loses and doubles no confirmed write, while two clients write in turn.
 func TestRedisSentinelFailoverKeepsConfirmedWrites(t *testing.T) {
 	t.Parallel()
