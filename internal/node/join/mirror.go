@@ -2,7 +2,10 @@ package join
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 
+	"github.com/chubbygo/chubby/internal/base/fault"
 	"github.com/chubbygo/chubby/internal/node/leadership"
 	"github.com/chubbygo/chubby/internal/storage"
 )
@@ -53,6 +56,17 @@ func (r *Joiner) MirrorWait() error {
 		return *err
 	}
 	return nil
+}
+
+// addMirrorWait adds to why that another node waits for its mirror. Only the node that has a list reads the copy
+// or claims the head, so the others do not meet a damaged copy or a read-only store themselves.
+func addMirrorWait(why error, round map[string]PollResult, self string) error {
+	for _, addr := range slices.Sorted(maps.Keys(round)) {
+		if h := round[addr]; h.Err == nil && h.ID != self && h.MirrorWait != "" {
+			return fmt.Errorf("%w; %s%s%s", why, h.ID, fault.WaitsForMirror, h.MirrorWait)
+		}
+	}
+	return why
 }
 
 // Standing reports whether a running node has contact with a Raft leader, and whether it has a vote.

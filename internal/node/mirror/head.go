@@ -148,6 +148,7 @@ func (m *Mirror) keepHead() {
 	ctx := m.config.Life.Life()
 	var last string         // the version that the last read has shown
 	var quiet time.Duration // the pauses since that version appeared or a call failed; a hanging store adds nothing
+	var refused error       // why that version could not be doubted; the reads between two attempts must not hide it
 	for pause := time.Duration(1); ; {
 		began := time.Now()
 		select {
@@ -170,10 +171,13 @@ func (m *Mirror) keepHead() {
 		}
 		h, err := m.readHead(ctx)
 		if h.version != last {
-			last, quiet = h.version, 0
+			last, quiet, refused = h.version, 0, nil
 		}
 		if v = m.view(); err == nil { // The view comes second, so a head from before this node's bootstrap is harmless.
 			err = m.tendHead(ctx, h, v, quiet >= silence)
+			if refused = cmp.Or(err, refused); v.HasLeader {
+				refused = nil
+			}
 		}
 		switch {
 		case m.config.Life.Stopped():
@@ -184,7 +188,7 @@ func (m *Mirror) keepHead() {
 			quiet = -pause
 			m.recheck.Store(true) // The store may have failed over, and lost the last save.
 		}
-		m.noteTrouble(&m.headTrouble, err)
+		m.noteTrouble(&m.headTrouble, cmp.Or(err, refused))
 	}
 }
 
@@ -237,7 +241,13 @@ func (m *Mirror) doubt(ctx context.Context, h head, isSilent bool) error {
 	default:
 		h.Phase = dead
 	}
-	return m.writeHead(ctx, h)
+	err := m.writeHead(ctx, h)
+	if err != nil { // All waiting replicas try at once, and losing that race is no fault of the store.
+		if newer, _ := m.readHead(ctx); !newer.isEmpty() && newer.version != h.version {
+			return nil
+		}
+	}
+	return err
 }
 
 // renewed returns h as a head which shows that this replica's cell lives.

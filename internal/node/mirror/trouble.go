@@ -33,7 +33,7 @@ func (t *trouble) risk() risk.Risk {
 			"To keep this cell's keys and lose the mirror's, delete the mirror's copy and changes, and then its head"}
 	}
 	return risk.Risk{Cause: t.err.Error(), Fix: "repair the store, or make the cell's data smaller if it is too large. " +
-		"Until then keep the replicas running, because the mirror lacks the newest writes"}
+		"Until then keep the replicas running, because the mirror may lack the newest writes"}
 }
 
 // noteTrouble records the result of a loop's last turn, and logs a risk when it begins.
