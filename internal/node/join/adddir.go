@@ -13,7 +13,7 @@ import (
 // so that they bootstrap without it, and it joins afterwards.
 
 var errDirBesideSurvivor = fmt.Errorf("%w: this node has Dir, so a cell that it bootstraps would drop the keys and "+
-	"locks that a replica has kept from the lost cell; unset Dir, and start Expect replicas without it", fault.ErrNoLeader)
+	"locks that a replica has kept from the lost cell; "+fault.CureUnsetDir, fault.ErrNoLeader)
 
 // checkMayAddDisk returns why a node with Expect and an empty disk stays outside, or nil. Only the response of a
 // replica without a disk has that effect, so the rule never applies in a cell whose members all have disks.

@@ -72,7 +72,7 @@ func (s Planner) claimedError() error {
 	if len(s.Peers) > 1 {
 		fresh += ", and either stop all old clients, or start one node with only itself in Peers and let the others Join it"
 	}
-	mount := "if the volumes are not mounted, mount them"
+	mount := fault.CureMountVolumes
 	if !s.HasDisk {
 		mount = "give it a Dir before it joins"
 	}
