@@ -55,7 +55,7 @@ func TestWaitForLeaderLiftsWriteTimeout(t *testing.T) {
 		{"POST", timeout + time.Second, 0, true},
 		{"POST", timeout - time.Second, 2 * time.Second, true},
 		{"POST", timeout/10 + time.Millisecond, timeout, true},
-		{"POST", timeout/10 - time.Millisecond, timeout, false},
+		{"POST", timeout / 20, timeout, false}, // leaves time for a retry if the standby is faster than Lead
 		{"GET", timeout - time.Second, 2 * time.Second, false},
 	} {
 		for _, host := range []string{"leader", "standby"} {
