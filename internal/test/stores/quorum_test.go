@@ -5,6 +5,7 @@ package stores
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -115,6 +116,47 @@ func TestRedisProcessesShareWaitForMissingReplica(t *testing.T) {
 			must(t, p.primary.Expire(t.Context(), clocks[0], 23*time.Hour).Err()) // as if the key were an hour old
 			must(t, p.workBriefly("b"))
 		})
+	}
+}
+
+// A running term does not wait for a frozen replica that another record has missed long ago.
+func TestRedisTermSharesWaitForFrozenReplica(t *testing.T) {
+	t.Parallel()
+	primary, replicas := startReplicated(t, 2)
+	p := &tenants{t: t, primary: primary}
+	p.db = p.connect(t, primary)
+	_, add := redisList(t, p.db).mustLead(t, grant(epoch, 1))
+	p.awaitAcks(t, 2, add)
+	p.awaitAcks(t, 2, func(string) error { return p.work(t.Context(), "a") })
+	freeze(t, replicas[0].Options().Addr)
+	await(t, func(ctx context.Context) error {
+		if info := primary.Info(ctx, "replication").Val(); !regexp.MustCompile(`lag=([2-9]|\d\d)`).MatchString(info) {
+			return fmt.Errorf("no replica is silent: %s", info)
+		}
+		return nil
+	})
+	stepsDown(t, p.workBriefly("a"))
+	for _, clock := range primary.Keys(t.Context(), "chubby:layout:*").Val() {
+		must(t, primary.Expire(t.Context(), clock, 23*time.Hour).Err())
+	}
+	p.afterWait = func() { t.Error("the term waits again") }
+	stepsDown(t, add("unconfirmed"))
+}
+
+// The next term of a Guard obeys the record, although the server has as many replicas as the Guard expects.
+func TestRedisRecordOverridesGuard(t *testing.T) {
+	t.Parallel()
+	s, record := new(spy), "{"+t.Name()+"}fence"
+	primary, _ := startReplicated(t, 1)
+	l := redisList(t, s.connect(t, primary))
+	_, add := l.mustLead(t, grant(epoch, 1))
+	s.awaitAcks(t, 1, add)
+	must(t, primary.SetRange(t.Context(), record, 42, "02").Err()) // as if another holder had seen a second replica
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	s.afterWait = cancel
+	if _, _, err := l.lead(ctx, grant(epoch, 2)); err == nil || !strings.Contains(err.Error(), "of 2 replicas") {
+		t.Errorf("the error is %v, want a missing replica", err)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -69,6 +70,41 @@ func TestRedisWorksBesideFrozenSentinel(t *testing.T) {
 	for generation := range uint64(3) {
 		_, _, err := l.lead(ctx, grant(epoch, 2+generation))
 		must(t, err)
+	}
+}
+
+// While a question to Sentinel is overdue, no Guard of that client starts another, even if no call has waited for it.
+func TestRedisQuestionsDoNotPileUp(t *testing.T) {
+	t.Parallel()
+	primary, _ := startReplicated(t, 0)
+	_, addr := startSentinel(t, primary, 0)
+	var dials atomic.Int64 // each waiting question needs its own connection
+	client := redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "jobs", SentinelAddrs: []string{addr}, ReadTimeout: time.Minute,
+		Dialer: func(ctx context.Context, network, to string) (net.Conn, error) {
+			if to == addr {
+				dials.Add(1)
+			}
+			return new(net.Dialer).DialContext(ctx, network, to)
+		}})
+	defer client.Close()
+	await(t, func(ctx context.Context) error { return client.Ping(ctx).Err() })
+	freeze(t, addr)
+	dials.Store(0)
+	generation := uint64(0)
+	for range 10 {
+		await(t, func(ctx context.Context) error {
+			ctx, cancel := context.WithTimeout(ctx, 600*time.Millisecond)
+			defer cancel()
+			generation++
+			_, _, err := redisList(t, client).lead(ctx, grant(epoch, generation))
+			if generation > 30 {
+				t.Fatalf("new terms keep failing: %v", err)
+			}
+			return err
+		})
+	}
+	if dials.Load() > 4 {
+		t.Errorf("%d terms have made %d connections to Sentinel", generation, dials.Load())
 	}
 }
 
