@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/protocol/cure"
 )
 
 // An operator who follows "Reconnect replicas without disks" in docs/operations.md ends with one cell
@@ -19,7 +19,7 @@ func TestRiskOfTwoCellsEndsWithAllKeys(t *testing.T) {
 		f.await(f.add(3, asReplica, listedIn("orders.svc", "new.svc"), joining("new.svc:1"))...)
 		time.Sleep(riskWait)
 		f.wantRisk("Join", "no replica responds")
-		f.wantRisk("Join", fault.CureReconnect)
+		f.wantRisk("Join", cure.Reconnect)
 		f.reconnect(f.pods[:3], f.pods[3:], "new.svc")
 	})
 	runFleetCase(t, "DNS drops replicas that are cut off", true, func(f *fleet) {

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/base/fault"
 	"github.com/chubbygo/chubby/internal/base/pace"
 	"github.com/chubbygo/chubby/internal/node/join"
+	"github.com/chubbygo/chubby/internal/protocol/cure"
 )
 
 func (n *Incarnation) waitReady(ctx context.Context) error {
@@ -98,8 +98,8 @@ func (n *Incarnation) Waits(stopped, knowsLeader bool) string {
 	} else if !knowsLeader {
 		why = errors.New("no cell leader is known; it takes a majority of the voters to have one")
 		if slow := n.Monitor.Slowness(); slow.Answer > 0 {
-			cause, cure := slow.Explain()
-			why = fmt.Errorf("%w; members answer slowly, because %s; %s", why, cause, cure)
+			cause, fix := slow.Explain()
+			why = fmt.Errorf("%w; members answer slowly, because %s; %s", why, cause, fix)
 		}
 	} else if n.Registrar.WantsVote() {
 		why = errNoVoteYet
@@ -113,5 +113,5 @@ func (n *Incarnation) Waits(stopped, knowsLeader bool) string {
 		why = cmp.Or(n.Member.ApprovalWaits(), why)
 	}
 	// The command of another release must find the bare advice, to put its own in that place.
-	return fault.WithoutCondition(strings.ReplaceAll(why.Error(), "\n", "; "))
+	return cure.WithoutCondition(strings.ReplaceAll(why.Error(), "\n", "; "))
 }

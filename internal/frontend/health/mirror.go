@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/protocol/cure"
 )
 
 // Mirror is the state of the cell's mirror.
@@ -50,8 +50,8 @@ func (m *Mirror) line() string {
 // findPartialMirror reports that only some replicas have a mirror. Status.Settings cannot show that, because
 // an older release would leave the option out, and so would not be compared.
 func (s *survey) findPartialMirror() []Finding {
-	const cure = "finish the rolling update that adds or removes Mirror, because replicas without it can bootstrap an empty cell"
-	return s.findDifferingValues("the values of Mirror", cure, func(n chubby.Status) string {
+	const fix = "finish the rolling update that adds or removes Mirror, because replicas without it can bootstrap an empty cell"
+	return s.findDifferingValues("the values of Mirror", fix, func(n chubby.Status) string {
 		if !isReplica(n) { // Only replicas can have the option.
 			return ""
 		}
@@ -60,17 +60,17 @@ func (s *survey) findPartialMirror() []Finding {
 }
 
 // describeMirrorWait returns why the mirror keeps n from bootstrapping, and the fix. Both are "" if it does not.
-func describeMirrorWait(n *chubby.Status) (cause, cure string) {
-	_, ofOther, _ := strings.Cut(n.Waits, fault.WaitsForMirror)
+func describeMirrorWait(n *chubby.Status) (cause, fix string) {
+	_, ofOther, _ := strings.Cut(n.Waits, cure.WaitsForMirror)
 	why := Escape(cmp.Or(n.Mirror.Waits, ofOther))
 	if why == "" {
 		return "", ""
 	}
-	cause, cure, _ = strings.Cut(why, "; ")
-	if cure == "" || strings.HasPrefix(why, "cannot ") { // The store's own error has no advice, but may have a semicolon.
-		cause, cure = why, "repair the mirror's store or the access to it, and the bootstrap continues by itself; "+
+	cause, fix, _ = strings.Cut(why, "; ")
+	if fix == "" || strings.HasPrefix(why, "cannot ") { // The store's own error has no advice, but may have a semicolon.
+		cause, fix = why, "repair the mirror's store or the access to it, and the bootstrap continues by itself; "+
 			"do not remove Mirror instead, because the cell would start without the mirror's keys"
 	}
 	// The "next" line has only the first sentence, and must not suggest the step that discards keys.
-	return cause, strings.Replace(cure, "; only ", ". Only ", 1) + ". See docs/mirror.md#when-a-bootstrap-waits"
+	return cause, strings.Replace(fix, "; only ", ". Only ", 1) + ". See docs/mirror.md#when-a-bootstrap-waits"
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/protocol/cure"
 )
 
 // mirrored turns the nodes into replicas with a mirror.
@@ -54,7 +54,7 @@ func TestAdviceKnowsOfMirror(t *testing.T) {
 			f := voters(3)
 			f.lose(refused, time.Minute, 1, 2)
 			f.leaderless()
-			f.status(0).InPod, f.status(0).Waits = true, "nobody answers at web-1:8900; "+fault.CureNoProcess
+			f.status(0).InPod, f.status(0).Waits = true, "nobody answers at web-1:8900; "+cure.NoProcess
 			return f
 		},
 	} {
@@ -71,7 +71,7 @@ func TestAdviceKnowsOfMirror(t *testing.T) {
 // A survivor that waits for a dead address and for the mirror reports both, and must not be restarted.
 func TestMirrorWaitJoinsOtherCauses(t *testing.T) {
 	const cause = "cannot read the mirror's store: refused; twice"
-	for _, waits := range []string{cause, "nobody answers at web-1:8900; " + fault.CureNoReplica + "; " + cause} {
+	for _, waits := range []string{cause, "nobody answers at web-1:8900; " + cure.NoReplica + "; " + cause} {
 		s := chubby.Status{
 			ID: "web-0", Cell: "orders", Rejoins: 1, Waits: waits, Settings: map[string]string{"Expect": "3"},
 			Mirror: chubby.MirrorStatus{Set: true, Waits: cause},

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/protocol/cure"
 )
 
 // slowestAnswer returns the slowest response that any node reports, or 0 if members respond fast.
@@ -40,30 +40,30 @@ func (s *survey) findSlowAnswers() []Finding {
 	if nearLimit {
 		f.Advice, f.Text = false, f.Text+", which is close to the most that the cell tolerates"
 	}
-	switch cause, cure := describeSlowMembers(starved, slowDisks); {
+	switch cause, fix := describeSlowMembers(starved, slowDisks); {
 	case cause != "":
-		f.Text, f.Cure = f.Text+": "+cause, cure
+		f.Text, f.Cure = f.Text+": "+cause, fix
 	case len(s.nodes) < len(s.members):
 		f.Cure = "check whether a member that did not report its status is overloaded or has a slow disk. " +
-			"If network latency is high, " + fault.CureLongerTimeout
+			"If network latency is high, " + cure.LongerTimeout
 	default:
 		f.Text += ", although none is overloaded or has a slow disk"
-		f.Cure = "check whether the machines are being paused. If network latency between them is high, " + fault.CureLongerTimeout
+		f.Cure = "check whether the machines are being paused. If network latency between them is high, " + cure.LongerTimeout
 	}
 	return []Finding{f}
 }
 
 // describeSlowMembers returns the cause and the fix for members that are short of CPU, or else for
 // members with slow disks. Both are "" if there are no such members.
-func describeSlowMembers(starved, slowDisks []string) (cause, cure string) {
+func describeSlowMembers(starved, slowDisks []string) (cause, fix string) {
 	switch {
 	case len(starved) > 0:
 		cause = joinNames(starved) + singularOrPlural(starved, " is", " are") + " short of CPU"
-		cure = "run fewer workers in " + joinNames(starved) + ", or raise the CPU limit. " +
+		fix = "run fewer workers in " + joinNames(starved) + ", or raise the CPU limit. " +
 			"Alternatively, run the cell on separate machines and connect to it with Dial"
 	case len(slowDisks) > 0:
 		cause = joinNames(slowDisks) + singularOrPlural(slowDisks, " has a slow disk", " have slow disks")
-		cure = "give " + joinNames(slowDisks) + singularOrPlural(slowDisks, " a faster disk", " faster disks")
+		fix = "give " + joinNames(slowDisks) + singularOrPlural(slowDisks, " a faster disk", " faster disks")
 	}
-	return cause, cure
+	return cause, fix
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/chubbygo/chubby/internal/base/fault"
 	"github.com/chubbygo/chubby/internal/node/leadership"
+	"github.com/chubbygo/chubby/internal/protocol/cure"
 )
 
 // A cell with an initial member that has a disk starts empty (step 3 in inherit.go). Beside a survivor,
@@ -13,7 +14,7 @@ import (
 // so that they bootstrap without it, and it joins afterwards.
 
 var errDirBesideSurvivor = fmt.Errorf("%w: this node has Dir, so a cell that it bootstraps would drop the keys and "+
-	"locks that a replica has kept from the lost cell; "+fault.CureUnsetDir, fault.ErrNoLeader)
+	"locks that a replica has kept from the lost cell; "+cure.UnsetDir, fault.ErrNoLeader)
 
 // checkMayAddDisk returns why a node with Expect and an empty disk stays outside, or nil. Only the response of a
 // replica without a disk has that effect, so the rule never applies in a cell whose members all have disks.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/protocol/cure"
 	"github.com/chubbygo/chubby/internal/protocol/wire"
 	"github.com/chubbygo/chubby/internal/transport"
 )
@@ -72,7 +73,7 @@ func (s Planner) claimedError() error {
 	if len(s.Peers) > 1 {
 		fresh += ", and either stop all old clients, or start one node with only itself in Peers and let the others Join it"
 	}
-	mount := fault.CureMountVolumes
+	mount := cure.MountVolumes
 	if !s.HasDisk {
 		mount = "give it a Dir before it joins"
 	}

@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/chubbygo/chubby/internal/base/fault"
 	"github.com/chubbygo/chubby/internal/node/leadership"
+	"github.com/chubbygo/chubby/internal/protocol/cure"
 	"github.com/chubbygo/chubby/internal/storage"
 )
 
@@ -63,7 +63,7 @@ func (r *Joiner) MirrorWait() error {
 func addMirrorWait(why error, round map[string]PollResult, self string) error {
 	for _, addr := range slices.Sorted(maps.Keys(round)) {
 		if h := round[addr]; h.Err == nil && h.ID != self && h.MirrorWait != "" {
-			return fmt.Errorf("%w; %s%s%s", why, h.ID, fault.WaitsForMirror, h.MirrorWait)
+			return fmt.Errorf("%w; %s%s%s", why, h.ID, cure.WaitsForMirror, h.MirrorWait)
 		}
 	}
 	return why

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
-	"github.com/chubbygo/chubby/internal/base/fault"
 	"github.com/chubbygo/chubby/internal/frontend/health"
 	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/protocol/cure"
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
@@ -60,14 +60,14 @@ func TestStatusNamesNodeWithOtherCredentials(t *testing.T) {
 	for name, c := range map[string]struct {
 		options   chubby.Options
 		secretOfB []byte
-		cure      string
+		fix       string
 		absent    bool // Join also lists c, which does not run
 	}{
-		"other secret": {chubby.Options{Join: both, Expect: 2}, other, fault.CureUntrusted, false},
-		"no secret":    {chubby.Options{Join: both, Expect: 2}, nil, fault.CureHandshake, false},
-		"only Join":    {chubby.Options{Join: both}, other, fault.CureUntrusted, false},
-		"Peers":        {chubby.Options{Peers: map[string]string{"a": "a:1", "b": "b:1"}}, other, fault.CureUntrusted, false},
-		"third absent": {chubby.Options{Join: append(both, "c:1"), Expect: 3}, other, fault.CureUntrusted, true},
+		"other secret": {chubby.Options{Join: both, Expect: 2}, other, cure.Untrusted, false},
+		"no secret":    {chubby.Options{Join: both, Expect: 2}, nil, cure.Handshake, false},
+		"only Join":    {chubby.Options{Join: both}, other, cure.Untrusted, false},
+		"Peers":        {chubby.Options{Peers: map[string]string{"a": "a:1", "b": "b:1"}}, other, cure.Untrusted, false},
+		"third absent": {chubby.Options{Join: append(both, "c:1"), Expect: 3}, other, cure.Untrusted, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -89,11 +89,11 @@ func TestStatusNamesNodeWithOtherCredentials(t *testing.T) {
 					if strings.Contains(shown, "restart the nodes that you change") {
 						t.Errorf("the advice for %s can wipe a cell without disks: %q", status.ID, shown)
 					}
-					for said, cure := range map[string]string{status.Waits: c.cure, shown: fault.WithCondition(c.cure)} {
-						if !strings.Contains(said, " at "+addr+";") || !strings.Contains(said, cure) ||
+					for said, fix := range map[string]string{status.Waits: c.fix, shown: cure.WithCondition(c.fix)} {
+						if !strings.Contains(said, " at "+addr+";") || !strings.Contains(said, fix) ||
 							strings.Contains(said, "nobody answers at "+addr) ||
 							strings.Contains(said, "nobody answers at c:1;") != c.absent {
-							t.Errorf("%s says %q; want %s with the advice %q", status.ID, said, addr, cure)
+							t.Errorf("%s says %q; want %s with the advice %q", status.ID, said, addr, fix)
 						}
 					}
 				}
