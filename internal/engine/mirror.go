@@ -45,7 +45,7 @@ func (n *Incarnation) mirrorView() (v mirror.View) {
 	}
 	id := n.Transport.CellID()
 	v = mirror.View{Root: n.Member.Root(), CellID: hex.EncodeToString(id[:]), Leads: n.Member.Leads()}
-	v.HasLeader, v.Votes = n.Registrar.Standing()
+	v.HasLeader, v.Votes = n.Joiner.Standing()
 	return v
 }
 

@@ -29,10 +29,10 @@ func (n *Incarnation) waitReady(ctx context.Context) error {
 		case n.Life.Stopped():
 			return n.Life.StopCause()
 		case ctx.Err() != nil, attempt == n.config.StartAttempts:
-			if full := n.Registrar.CellFull(err); full != nil {
+			if full := n.Joiner.CellFull(err); full != nil {
 				return full
 			}
-			err = errors.Join(err, n.Registrar.NotJoinedReason())
+			err = errors.Join(err, n.Joiner.NotJoinedReason())
 			if n.Member.Raft() == nil && (n.config.Expect > 0 || len(n.config.Peers) > 1) {
 				err = fmt.Errorf("%w; keep this node running: "+
 					"a cell is founded (bootstrapped) only while its nodes run at the same time", err)
@@ -48,9 +48,9 @@ func (n *Incarnation) waitReady(ctx context.Context) error {
 func (n *Incarnation) awaitReadiness(ctx context.Context, began, deadline time.Time) error {
 	err := n.Member.Ready(ctx)
 	for approved := false; err == nil && !approved; {
-		for err == nil && n.Registrar.WantsVote() {
+		for err == nil && n.Joiner.WantsVote() {
 			if !deadline.IsZero() {
-				n.Registrar.HurryVote(began, deadline)
+				n.Joiner.HurryVote(began, deadline)
 			}
 			if ended := n.Life.Pause(ctx, n.config.HeartbeatTimeout/2); ended != nil {
 				err = fmt.Errorf("%w: %w", errNoVoteYet, ended)
@@ -101,9 +101,9 @@ func (n *Incarnation) Waits(stopped, knowsLeader bool) string {
 			cause, fix := slow.Explain()
 			why = fmt.Errorf("%w; members answer slowly, because %s; %s", why, cause, fix)
 		}
-	} else if n.Registrar.WantsVote() {
+	} else if n.Joiner.WantsVote() {
 		why = errNoVoteYet
-		if left := n.Registrar.Trial(); left > 0 {
+		if left := n.Joiner.Trial(); left > 0 {
 			why = fmt.Errorf("this node waits for its vote; a new process without a disk may have to stay up for "+
 				"another %v first, to show that it is not in a crash loop", left.Truncate(time.Second)+time.Second)
 		}

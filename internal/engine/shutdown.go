@@ -67,13 +67,13 @@ func (n *Incarnation) leave() (stays bool) {
 	if !n.config.Diskless {
 		return n.Member.Leave(n.endSessions)
 	}
-	n.Registrar.Leave()
+	n.Joiner.Leave()
 	n.Transport.Leave() // If this node took the witness while it looks for an heir, a paused peer could never lead.
 	n.engine.closeBegan = cmp.Or(n.engine.closeBegan, time.Now())
 	// A removal proves that a quorum has the log, and saves the round trips of a poll. But it takes seconds to fail
 	// without a Raft leader, or beside only a witness, and an heir needs those seconds.
 	var safe, waited, removed bool
-	if !n.Registrar.HasLeader() || len(n.Member.Configuration().Servers) <= 2 {
+	if !n.Joiner.HasLeader() || len(n.Member.Configuration().Servers) <= 2 {
 		safe, waited = n.awaitHeir()
 	}
 	if !n.Life.Stopped() {
@@ -123,13 +123,13 @@ func (n *Incarnation) awaitHeir() (safe, waited bool) {
 	n.Life.Reopen() // A closing incarnation admits no member, and does not rejoin.
 	defer n.Life.Closing()
 	for last := join.NoHeir; ; waited = true {
-		heir := n.Registrar.FindHeir()
+		heir := n.Joiner.FindHeir()
 		switch spent := time.Since(n.engine.closeBegan); {
 		case heir == join.HeirHasKeys, !waited && n.isMirrored():
 			return true, waited
 		case n.Life.Stopped(), spent >= max(heir, last).Patience(): // A busy heir may miss one poll.
 			return false, waited
-		case heir == join.HeirWaits && n.Registrar.MayPassOn():
+		case heir == join.HeirWaits && n.Joiner.MayPassOn():
 			n.Life.Fail(join.ErrPassesOn)
 			return false, waited
 		}
@@ -144,8 +144,8 @@ func (n *Incarnation) hasKeys() bool {
 	if n.engine.memory.Legacy().HasKeys() {
 		return true
 	}
-	if n.Registrar.Bootstrap().KeptKeys {
-		<-n.Registrar.Decided() // The bootstrap may be moving them right now.
+	if n.Joiner.Bootstrap().KeptKeys {
+		<-n.Joiner.Decided() // The bootstrap may be moving them right now.
 	}
 	root := n.Member.Root()
 	return root != nil && (root.Guarded() || root.HasData(rule.ShardsPlan, rule.ShardsPlanner))
@@ -164,9 +164,9 @@ func (n *Incarnation) shutdown() {
 	} else {
 		n.engine.sessions.EndAll()
 	}
-	if !life.IsClosed(n.Registrar.Decided()) {
+	if !life.IsClosed(n.Joiner.Decided()) {
 		n.Life.Cancel() // this node looks for its cell no longer
-		<-n.Registrar.Decided()
+		<-n.Joiner.Decided()
 	}
 	// After a fault raft's main goroutine may have ended, and only its shutdown answers then.
 	if n.Life.Err() == nil && !n.Life.AwaitRaft(2*n.config.ElectionTimeout+time.Second) {
