@@ -6,6 +6,7 @@ const (
 	saveInterval   = time.Second // the least time between the starts of two saves
 	saveShare      = 4           // encoding takes at most one part of the time in so many
 	bytesPerSecond = 512 << 10   // the most that is written on average
+	freeReads      = 4           // of the whole copy in a row, so that a few errors delay no save
 )
 
 // budget limits what saving costs the store and this process. A wait for the store costs nothing.
@@ -16,6 +17,7 @@ const (
 type budget struct {
 	nextSave time.Time
 	nextCopy time.Time // when all bytes so far are paid for
+	nextRead time.Time // before it, an error leads to no further read of the whole copy
 
 	began    time.Time // of the current save
 	encoding time.Duration
@@ -40,6 +42,11 @@ func (b *budget) spendOnChanges(size int) {
 }
 
 func (b *budget) spendOnCopy(size int) { b.nextCopy = later(b.nextCopy, b.began).Add(costOf(size)) }
+
+// spendOnRead limits the reads that follow each error, which a read-only store would serve for hours.
+func (b *budget) spendOnRead(size int) {
+	b.nextRead = later(b.nextRead, time.Now().Add(-freeReads*costOf(size))).Add(costOf(size))
+}
 
 func (b *budget) pauseFor(d time.Duration) { b.nextSave = later(b.nextSave, b.began.Add(d)) }
 

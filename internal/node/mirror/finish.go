@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/chubbygo/chubby/internal/base/life"
@@ -34,7 +35,12 @@ func (m *Mirror) Finish(v View, e Ending) {
 		limit = finishTimeout
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	var answering sync.WaitGroup
+	defer answering.Wait()
 	defer cancel()
+	if limit == lastSaveMax {
+		answering.Go(func() { m.answerDoubts(ctx, v) })
+	}
 	if !e.LedLast && v.Root.DataIndex() > m.progress.checkpoint().Covers {
 		life.Sleep(ctx, leaderHeadStart)
 	}
@@ -47,6 +53,17 @@ func (m *Mirror) Finish(v View, e Ending) {
 		if hasFailed || !life.Sleep(ctx, finishTimeout/30) {
 			m.config.Logger.Error("the mirror may lack the newest writes of this replica", "err", err)
 			return
+		}
+	}
+}
+
+// answerDoubts keeps the head alive until ctx ends. The last save may take longer than a silent head lives, and
+// waiting replicas would then begin without that save. A renewal in each turn would disturb a cell that goes on.
+func (m *Mirror) answerDoubts(ctx context.Context, v View) {
+	for life.Sleep(ctx, retryInterval) {
+		if h, err := m.readHead(ctx); err == nil && h.isOwnedBy(v) && h.Phase == doubted {
+			h.Phase = running
+			_ = m.writeHead(ctx, h) // The next turn tries again.
 		}
 	}
 }
@@ -69,6 +86,9 @@ func (m *Mirror) saveLast(ctx context.Context, v View, endsCell bool) (responded
 	if err := m.save(ctx, v, positionOf(v.Root), true); err != nil {
 		return true, err
 	}
+	if h, err = m.readHead(ctx); err != nil || !h.isOwnedBy(v) { // A long save outlasts a doubt and its answer.
+		return true, err
+	}
 	h = m.renewed(h, v)
 	h.Phase = closed
 	return true, m.writeHead(ctx, h)
@@ -77,7 +97,7 @@ func (m *Mirror) saveLast(ctx context.Context, v View, endsCell bool) (responded
 // Keeps reports whether the mirror has the keys of v, or will get them from Finish. For that the store must
 // respond, must have taken this replica's last writes, and must belong to the cell of v, to a successor or to nobody.
 func (m *Mirror) Keeps(v View) bool {
-	if m.headTrouble.Load() != nil || m.saveTrouble.Load() != nil {
+	if m.isInTrouble() {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(m.config.Life.Life(), retryInterval)

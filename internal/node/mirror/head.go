@@ -80,18 +80,22 @@ func (h head) strangerError() error {
 	return fmt.Errorf("%w: cell %q of epoch %d, last renewed by %s", errStranger, h.Cell, h.Epoch, h.By)
 }
 
-// boundHeadCall limits one call for the head. A member gives up a hanging call early, so that it can
+// headCallLimit limits one call for the head. A member gives up a hanging call early, so that it can
 // try again before its cell looks dead.
-func (m *Mirror) boundHeadCall(ctx context.Context) (context.Context, context.CancelFunc) {
+func (m *Mirror) headCallLimit() time.Duration {
 	if m.view().HasLeader && m.headTrouble.Load() == nil {
-		return context.WithTimeout(ctx, headTimeout)
+		return headTimeout
 	}
-	return context.WithTimeout(ctx, slowTimeout)
+	return slowTimeout
 }
 
 // readHead returns the head. It returns the empty head only if there is no copy either.
 func (m *Mirror) readHead(ctx context.Context) (head, error) {
-	bounded, cancel := m.boundHeadCall(ctx)
+	return m.readHeadWithin(ctx, m.headCallLimit())
+}
+
+func (m *Mirror) readHeadWithin(ctx context.Context, limit time.Duration) (head, error) {
+	bounded, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	value, version, err := m.head.Load(bounded)
 	if err != nil {
@@ -128,7 +132,7 @@ func (m *Mirror) rebuildHead(ctx context.Context) error {
 
 // writeHead replaces the head that has h's version.
 func (m *Mirror) writeHead(ctx context.Context, h head) error {
-	ctx, cancel := m.boundHeadCall(ctx)
+	ctx, cancel := context.WithTimeout(ctx, m.headCallLimit())
 	defer cancel()
 	h.Format, h.Nonce = headFormat, rand.Text()
 	value, err := json.Marshal(h)

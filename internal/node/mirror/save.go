@@ -48,6 +48,9 @@ func (m *Mirror) keepSaving() {
 			m.saveTrouble.Store(nil)
 			continue
 		}
+		if m.isInTrouble() && began.Before(m.saver.budget.nextRead) {
+			continue
+		}
 		err := m.save(ctx, v, dataPositionOf(v.Root), false)
 		if m.config.Life.Stopped() {
 			return
@@ -97,7 +100,8 @@ func (m *Mirror) reread(ctx context.Context, v View, isLast bool) error {
 	if err != nil {
 		return err
 	}
-	h, err := m.readHead(ctx) // last; see step 6 of the argument
+	s.budget.spendOnRead(len(read.copy.bytes) + len(read.changes.bytes))
+	h, err := m.readHeadWithin(ctx, slowTimeout) // last; see step 6 of the argument
 	switch newest := read.newest(); {
 	case err != nil:
 		return err

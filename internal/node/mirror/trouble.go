@@ -53,6 +53,11 @@ func (m *Mirror) noteTrouble(last *atomic.Pointer[trouble], err error) {
 	}
 }
 
+// isInTrouble reports whether the last turn of either loop has failed.
+func (m *Mirror) isInTrouble() bool {
+	return m.headTrouble.Load() != nil || m.saveTrouble.Load() != nil
+}
+
 // Risk returns why the mirror may lack keys, and whether there is such a reason.
 func (m *Mirror) Risk() (risk.Risk, bool) {
 	for _, t := range []*trouble{m.headTrouble.Load(), m.saveTrouble.Load()} {
