@@ -21,12 +21,13 @@ type Mirror interface {
 	// Claim gives the mirror to the cell of an approved list. If it returns false and nil, it never will.
 	Claim(list storage.Founding) (ok bool, err error)
 	// Obstacle returns why the mirror would let no cell bootstrap, as far as that is known without a call to the store.
-	Obstacle() error
+	// A claim for the epoch own, that of the list which this node has saved, is no obstacle.
+	Obstacle(own uint64) error
 }
 
 // askMirror returns step if the mirror allows it, and otherwise the step to take instead. A Wait without a reason
 // means that the next round is due at once.
-func (r *Joiner) askMirror(step Step, newest leadership.Copy) Step {
+func (r *Joiner) askMirror(step Step, own uint64, newest leadership.Copy) Step {
 	m, ok, err := r.config.Mirror, true, error(nil)
 	if m == nil {
 		return step
@@ -40,12 +41,12 @@ func (r *Joiner) askMirror(step Step, newest leadership.Copy) Step {
 			return Step{Do: Renew, SeesOtherCell: true} // Other members may be bound, and must see that this one is gone.
 		}
 	case Wait:
-		if err = m.Obstacle(); err != nil {
+		if err = m.Obstacle(own); err != nil {
 			step.Why = fmt.Errorf("%w; %w", step.Why, err)
 		}
 	}
 	if !ok {
-		return Step{Why: err, ForMirror: err != nil && m.Obstacle() != nil}
+		return Step{Why: err, ForMirror: err != nil && m.Obstacle(0) != nil}
 	}
 	return step
 }

@@ -29,11 +29,11 @@ func (b bootstrap) isCoveredBy(c leadership.Copy) bool {
 }
 
 // Obstacle implements join.Mirror.
-func (m *Mirror) Obstacle() error {
+func (m *Mirror) Obstacle(own uint64) error {
 	if t := m.headTrouble.Load(); t != nil {
 		return t.err
 	}
-	if h := m.seen.Load(); h != nil {
+	if h := m.seen.Load(); h != nil && (own == 0 || h.Epoch != own || h.Cell != m.config.Cell) {
 		return m.obstacleIn(*h)
 	}
 	return nil

@@ -2,12 +2,14 @@ package mirrors
 
 import (
 	"fmt"
+	"log/slog"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/internal/test/memmirror"
 )
 
@@ -242,6 +244,21 @@ func TestEpochExceedsThatOfTheHead(t *testing.T) {
 		g := startGroup(t, using(link))
 		if g.want("1", 20*time.Second); g.Node(0).Status().Epoch <= before {
 			t.Errorf("epoch %d follows %d", g.Node(0).Status().Epoch, before)
+		}
+	})
+}
+
+// Initial members claim the head before all of them are bound. They must not take that claim for another cell.
+func TestBootstrapDoesNotBlameItsOwnClaim(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		link, log := newLink(), new(logBuffer)
+		cell := chubbytest.NewCell(t, 3, using(link), func(o *chubby.Options) {
+			o.Expect, o.Logger = 3, slog.New(slog.NewTextHandler(log, nil))
+		})
+		group{Cell: cell, t: t}.set("1")
+		all(cell.Stop)
+		if text := log.text.String(); strings.Contains(text, "shows a running cell") {
+			t.Errorf("the first start logged:\n%s", text)
 		}
 	})
 }
