@@ -16,7 +16,24 @@
 //
 // The command changes no installed file. It compiles the tests with edited copies of some files of
 // the standard library, so its first run takes as long as one with an empty build cache. In such a
-// test binary crypto/rand is predictable within bubbles. docs/internals/testing.md has the limits.
+// test binary crypto/rand is predictable within bubbles.
+//
+// Replay has these limits:
+//
+//   - It must be ported to each Go release, and refuses releases that it does not know. It also
+//     refuses a Go that GOTOOLCHAIN has downloaded, because Go's -overlay flag, which applies the
+//     patch, cannot replace files in the module cache.
+//   - It cannot repeat real sockets, or goroutines outside the bubble. The log reports when such a
+//     goroutine wakes the bubble.
+//   - It cannot repeat finalizers, weak pointers, the order of a map whose keys are structs with
+//     pointers, or a sync.Map with pointer keys.
+//   - State that outlives a bubble can make a test take one course alone, and another course after
+//     other tests. Replay handles a sync.OnceValue that is created outside of bubbles, but no other
+//     such state. If a printed command does not repeat a failure, run it with -v and compare its
+//     trace with that of the failed run.
+//   - It never switches goroutines between two atomic operations. So runs on several processors and
+//     with the race detector are still needed.
+//   - It has been run only on linux/amd64.
 package main
 
 import (

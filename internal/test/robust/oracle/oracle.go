@@ -1,6 +1,6 @@
 // Package oracle checks recorded observations of a cell. Each oracle is a pure function of a
 // recording. It returns a sentence for each violation, and nothing if there is none. The names O1
-// to O8 are those of docs/internals/testing.md.
+// to O8 are those of ../sim/README.md.
 //
 // Times are durations since the start of the recording, on one clock that all recorders share.
 package oracle
