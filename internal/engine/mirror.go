@@ -58,6 +58,22 @@ func (n *Incarnation) lastMirrorView() mirror.View {
 	return mirror.View{Root: n.engine.memory.Committed()}
 }
 
+// noteWhoStays takes the results of leaveCell for finishMirror, and returns the corrected stays. Only its removal
+// shows a voter that the cell goes on: a witness stays but saves nothing, and the others may have begun to close since.
+func (n *Incarnation) noteWhoStays(stays, removed bool) bool {
+	if n.Mirror == nil || !life.IsClosed(n.Member.Running()) {
+		return stays
+	}
+	ends := !removed && n.Member.AllVotersLeave()
+	if ends && stays { // A successor may get its vote during the search.
+		ends = n.Member.FindSuccessor(n.Life.Life()) == "" && n.Member.AllVotersLeave()
+	}
+	_, votes := n.Joiner.Standing()
+	n.othersStay.Store(removed || stays && !votes)
+	n.allLeave.Store(ends)
+	return stays && !ends // After a handover, another replica could write while this one closes the head.
+}
+
 // finishMirror saves what no other replica may save any more. Raft has ended, so no write is acknowledged afterwards.
 func (n *Incarnation) finishMirror() {
 	if n.Mirror == nil || n.config.Hooks.Abrupt.Load() {

@@ -100,10 +100,8 @@ func (n *Incarnation) logLostKeys() {
 
 // leaveCell reports whether a member stays, and whether the cell has removed this node.
 func (n *Incarnation) leaveCell(endSessions func()) (stays, removed bool) {
-	stays = n.Member.Leave(endSessions)
-	n.othersStay.Store(stays)
-	n.allLeave.Store(!stays && life.IsClosed(n.Member.Running()) && n.Member.AllVotersLeave())
-	if !stays {
+	defer func() { stays = n.noteWhoStays(stays, removed) }()
+	if !n.Member.Leave(endSessions) {
 		return false, false
 	}
 	err := n.Member.RemoveSelf()

@@ -44,6 +44,8 @@ package mirror
 //  9. A head is dead after two periods without a change, the second of which begins with a write of the
 //     observer. So an outage of the store for everybody kills no cell.
 //  10. A cell gives up when the head names a later cell of its line.
+//  11. Only the last Raft leader closes the head, after its last save, and if all voters leave without a
+//     successor. A replica answers each doubt during its last save, so no bootstrap begins without it.
 //
 // Time decides only step 9. If that decision is wrong, the writes that the old cell had not saved are
 // lost, and both cells lead until step 10. The epoch in the fencing tokens orders them.

@@ -97,7 +97,8 @@ func (m *Mirror) saveLast(ctx context.Context, v View, endsCell bool) (responded
 // Keeps reports whether the mirror has the keys of v, or will get them from Finish. For that the store must
 // respond, must have taken this replica's last writes, and must belong to the cell of v, to a successor or to nobody.
 func (m *Mirror) Keeps(v View) bool {
-	if m.isInTrouble() {
+	// Only the saver meets a store that refuses the copy. The other voters see the lag.
+	if m.isInTrouble() || v.HasLeader && v.Votes && m.progress.lag() > lagMax {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(m.config.Life.Life(), retryInterval)

@@ -36,12 +36,16 @@ func newLink() *memmirror.Link { return new(memmirror.Store).NewLink() }
 func using(m chubby.Mirror) func(*chubby.Options) { return func(o *chubby.Options) { o.Mirror = m } }
 
 func startGroup(t *testing.T, opts ...func(*chubby.Options)) group {
+	return startReplicas(t, 3, opts...)
+}
+
+func startReplicas(t *testing.T, size int, opts ...func(*chubby.Options)) group {
 	g := group{t: t, log: new(logBuffer)}
-	g.Cell = chubbytest.NewCell(t, 3, append(opts, func(o *chubby.Options) {
-		o.Expect, o.Logger = 3, slog.New(slog.NewTextHandler(g.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	g.Cell = chubbytest.NewCell(t, size, append(opts, func(o *chubby.Options) {
+		o.Expect, o.Logger = size, slog.New(slog.NewTextHandler(g.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		o.HeartbeatTimeout = 500 * time.Millisecond // A cell that sends fewer heartbeats is cheaper to simulate.
 	})...)
-	t.Cleanup(func() { all(g.Crash) })
+	t.Cleanup(func() { each(size, g.Crash) })
 	return g
 }
 
@@ -59,9 +63,11 @@ func inBubble(t *testing.T, name any, f func(*testing.T)) {
 }
 
 // all does something to the three replicas at the same moment.
-func all(f func(int)) {
+func all(f func(int)) { each(3, f) }
+
+func each(size int, f func(int)) {
 	var wg sync.WaitGroup
-	for i := range 3 {
+	for i := range size {
 		wg.Go(func() { f(i) })
 	}
 	wg.Wait()
