@@ -44,8 +44,10 @@ func (b *budget) spendOnChanges(size int) {
 func (b *budget) spendOnCopy(size int) { b.nextCopy = later(b.nextCopy, b.began).Add(costOf(size)) }
 
 // spendOnRead limits the reads that follow each error, which a read-only store would serve for hours.
+// Other reads never wait, so their debt must not add up: it would stop all saves after the next error.
 func (b *budget) spendOnRead(size int) {
-	b.nextRead = later(b.nextRead, time.Now().Add(-freeReads*costOf(size))).Add(costOf(size))
+	debt := min(max(time.Until(b.nextRead), -freeReads*costOf(size)), 0)
+	b.nextRead = time.Now().Add(debt + costOf(size))
 }
 
 func (b *budget) pauseFor(d time.Duration) { b.nextSave = later(b.nextSave, b.began.Add(d)) }

@@ -1,12 +1,17 @@
 package mirrors
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/base/life"
 	"github.com/chubbygo/chubby/internal/test/memmirror"
 )
 
@@ -215,4 +220,91 @@ func TestStuckCallDelaysNoLaterSave(t *testing.T) {
 			g.want("3", 20*time.Second)
 		})
 	}
+}
+
+// watchedLink counts the reads of the copy, and can delay the read of the head that follows one.
+type watchedLink struct {
+	*memmirror.Link
+	headDelay time.Duration
+	copyReads atomic.Int64
+	afterCopy atomic.Bool
+}
+
+func (l *watchedLink) Load(ctx context.Context, name string) ([]byte, string, error) {
+	if name == "head" && l.afterCopy.Swap(false) {
+		life.Sleep(ctx, l.headDelay)
+	}
+	value, version, err := l.Link.Load(ctx, name)
+	if name == "copy" {
+		l.copyReads.Add(1)
+		l.afterCopy.Store(true)
+	}
+	return value, version, err
+}
+
+// A renewal gives up on the head after 3 s, but a save waits longer, or it would read the copy in vain again and again.
+func TestSaveWaitsForSlowHead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		link := &watchedLink{Link: newLink(), headDelay: 4 * time.Second}
+		g := startFilled(t, using(link))
+		time.Sleep(10 * time.Second)
+		all(g.Crash)
+		startGroup(t, using(link.Store.NewLink())).want("1", 20*time.Second)
+	})
+}
+
+// startLarge returns a group with 2 MiB of keys, which count as 4 s of traffic.
+func startLarge(t *testing.T, m chubby.Mirror) group {
+	g := startFilled(t, using(m))
+	for i := range 32 {
+		g.setPath(fmt.Sprint("/large/", i), noise(64<<10))
+	}
+	time.Sleep(8 * time.Second)
+	return g
+}
+
+// Each failed save is followed by a read of the whole copy. Those reads keep to the rate of the writes.
+func TestReadOnlyStoreIsNotFloodedWithReads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		link := &watchedLink{Link: newLink()}
+		g := startLarge(t, link)
+		link.ReadOnly.Store(true)
+		link.copyReads.Store(0)
+		g.set("2")
+		time.Sleep(40 * time.Second)
+		if reads := link.copyReads.Load(); reads > 16 {
+			t.Errorf("the copy was read %d times in 40 s", reads)
+		}
+		link.ReadOnly.Store(false)
+		time.Sleep(12 * time.Second)
+		g.restartAll(g.Crash)
+		g.want("2", 20*time.Second)
+	})
+}
+
+// Every second renewal fails for a while, so the copy is read often. A later error does not have to wait for all those reads.
+func TestEarlierReadsDelayNoSave(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		link := newLink()
+		g := startLarge(t, link)
+		for i := range 64 { // A read now counts for longer than two renewals take.
+			g.setPath(fmt.Sprint("/larger/", i), noise(64<<10))
+		}
+		var renewals atomic.Int64
+		link.OnSwap(func(name string, _ int, write func() error) error {
+			if name == "head" && renewals.Add(1)%2 == 0 {
+				return errors.New("connection reset")
+			}
+			return write()
+		})
+		time.Sleep(time.Minute)
+		holdWrites(t, link, "changes")
+		g.set("2")
+		time.Sleep(3 * time.Second)
+		link.OnSwap(nil)
+		time.Sleep(18 * time.Second)
+		if lag := g.Leader().Status().Mirror.Lag; lag > 0 {
+			t.Errorf("the store works again, but the lag is %v", lag)
+		}
+	})
 }
