@@ -39,7 +39,7 @@ func (c call) mayGiveUp(ctx context.Context, conn redis.Scripter, waited time.Du
 	case waited >= demotionTime:
 		return true
 	case usesSentinel(c.db):
-		return c.asker.askSentinel(ctx, c.db)
+		return askSentinel(ctx, c.db)
 	}
 	sentinels, err := conn.Eval(ctx, countSentinels, []string{c.record}).Int()
 	return err == nil && sentinels == 0

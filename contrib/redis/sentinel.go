@@ -2,6 +2,7 @@ package redisfence
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -20,25 +21,32 @@ func usesSentinel(db redis.UniversalClient) bool {
 	return ok && client.Options().Addr == sentinelAddr
 }
 
-// asker asks Sentinel for one Guard.
-type asker struct {
-	overdue chan bool // gets the result of the last question that has outlasted questionTime
-}
+// questions has the time at which a running question to Sentinel began, by the options of its client.
+// It belongs to the process, because a program may make a Guard for each job.
+var questions sync.Map
 
 // askSentinel moves a client of Sentinel to the primary that Sentinel names now, and reports whether that is done.
 // go-redis asks only when it connects, and then closes its connections to other servers.
 //
-// Nobody waits for the end of a slow question. It must continue, because go-redis leaves an unreachable Sentinel
-// for the others only while its context lasts. Meanwhile, further questions would wait for the same Sentinel.
-func (a *asker) askSentinel(ctx context.Context, db redis.UniversalClient) bool {
-	if !usesSentinel(db) || a.overdue != nil && len(a.overdue) == 0 {
+// A slow question outlasts its call, because go-redis leaves an unreachable Sentinel for the others only while its
+// context lasts. Closing the client ends it. Meanwhile, further questions would wait for the same Sentinel.
+func askSentinel(ctx context.Context, db redis.UniversalClient) bool {
+	if !usesSentinel(db) {
+		return false
+	}
+	options := db.(optionsClient).Options()
+	began, isRunning := questions.LoadOrStore(options, time.Now())
+	if isRunning && time.Since(began.(time.Time)) >= questionTime {
 		return false
 	}
 	result := make(chan bool, 1)
-	go func() {
+	go func() { // also beside a running question, whose response may be too old for this call
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 		defer cancel()
-		conn, err := db.(optionsClient).Options().Dialer(ctx, "tcp", sentinelAddr)
+		conn, err := options.Dialer(ctx, "tcp", sentinelAddr)
+		if !isRunning {
+			questions.Delete(options)
+		}
 		result <- err == nil
 		if err == nil {
 			_ = conn.Close()
@@ -48,7 +56,6 @@ func (a *asker) askSentinel(ctx context.Context, db redis.UniversalClient) bool 
 	case isDone := <-result:
 		return isDone
 	case <-time.After(questionTime):
-		a.overdue = result
 	case <-ctx.Done():
 	}
 	return false

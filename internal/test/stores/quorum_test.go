@@ -135,7 +135,9 @@ func TestRedisTermSharesWaitForFrozenReplica(t *testing.T) {
 		}
 		return nil
 	})
-	stepsDown(t, p.workBriefly("a"))
+	if p.workBriefly("a") == nil {
+		t.Fatal("a call has succeeded without the frozen replica")
+	}
 	for _, clock := range primary.Keys(t.Context(), "chubby:layout:*").Val() {
 		must(t, primary.Expire(t.Context(), clock, 23*time.Hour).Err())
 	}
