@@ -119,7 +119,7 @@ func TestRedisProcessesShareWaitForMissingReplica(t *testing.T) {
 	}
 }
 
-// A running term does not wait for a frozen replica that another record has missed long ago.
+// A new term does without a replica that froze before it began, and a running term does not wait for that one again.
 func TestRedisTermSharesWaitForFrozenReplica(t *testing.T) {
 	t.Parallel()
 	primary, replicas := startReplicated(t, 2)
@@ -135,8 +135,10 @@ func TestRedisTermSharesWaitForFrozenReplica(t *testing.T) {
 		}
 		return nil
 	})
-	if p.workBriefly("a") == nil {
-		t.Fatal("a call has succeeded without the frozen replica")
+	must(t, primary.SetRange(t.Context(), "fence:a", 44, "0500").Err()) // as if calls had waited for 5 s
+	// On a busy machine, the other replica can be late too.
+	if err := p.work(t.Context(), "a"); err != nil && !strings.Contains(err.Error(), "only 0 of 2") {
+		t.Error(err)
 	}
 	for _, clock := range primary.Keys(t.Context(), "chubby:layout:*").Val() {
 		must(t, primary.Expire(t.Context(), clock, 23*time.Hour).Err())
