@@ -122,6 +122,9 @@ func (n *Incarnation) awaitHeir() (safe, waited bool) {
 	defer n.Life.Closing()
 	for last := join.NoHeir; ; waited = true {
 		heir := n.Joiner.FindHeir()
+		if n.Mirror == nil && n.Member.IsJustLeftAlone() { // With a mirror, the last save needs the time.
+			heir = max(heir, join.HeirMayStart)
+		}
 		switch spent := time.Since(n.engine.closeBegan); {
 		case heir == join.HeirHasKeys, !waited && n.isMirrored():
 			return true, waited

@@ -29,6 +29,8 @@ import (
 //  5. Unlike watchJoinAddrs, it does not wait for the leases first, which would outlast the time that
 //     a process gets to stop. Its exit would not wait either, and would let the others bootstrap an
 //     empty cell. The copy adds the lock-delays that such a cell lacks.
+//  6. A process that restarts responds only when it has opened its port. So the last member also waits
+//     briefly without a response, if the others have just left.
 //
 // The tests are in internal/test/celltest/lastcopy_test.go.
 
@@ -37,6 +39,7 @@ type Heir int
 
 const (
 	NoHeir        Heir = iota // no replica responds that stays, and has the keys or could get them
+	HeirMayStart              // as NoHeir, but a replica has just left, and may be restarting
 	HeirWaits                 // a replica is in no cell
 	HeirCatchesUp             // a replica is in a cell, and has not caught up yet
 	HeirHasKeys               // a replica has the keys, in a cell or as a survivor's copy
@@ -45,6 +48,8 @@ const (
 // Patience returns how long after its start Close waits for such an heir.
 func (h Heir) Patience() time.Duration {
 	switch h {
+	case HeirMayStart: // A planned stop of all replicas looks the same, and should stay quick.
+		return 2 * time.Second
 	case HeirWaits: // Too few replicas may run for a bootstrap, and Docker allows only 10 s.
 		return 7 * time.Second
 	case HeirCatchesUp: // Success is only a matter of time, and Kubernetes allows 30 s.

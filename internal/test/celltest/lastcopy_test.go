@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -75,6 +76,25 @@ func TestRestartsWithoutReadinessKeepKeys(t *testing.T) {
 	}
 }
 
+// The last member waits for restarted processes that have not opened their ports yet.
+func TestCloseWaitsForReplicasThatStart(t *testing.T) {
+	t.Parallel()
+	for _, startup := range []time.Duration{50 * time.Millisecond, 1500 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			s, list := runReplicas(t, 3)
+			closeReplicas(list[0])
+			closeReplicas(list[1])
+			var closing sync.WaitGroup
+			closing.Go(func() { wantQuickClose(t, list[2]) })
+			time.Sleep(startup)
+			s.restart(list[:2])
+			closing.Wait()
+			s.restart(list[2:])
+			wantGet(t, list[2].Node, "/kept", "yes")
+		})
+	}
+}
+
 // The last member waits for a new member that needs longer to catch up than a removal may take.
 func TestCloseWaitsForHeirThatCatchesUp(t *testing.T) {
 	t.Parallel()
@@ -127,7 +147,7 @@ func TestCloseGivesUpWithoutEnoughHeirs(t *testing.T) {
 	})
 }
 
-// Only a Close that drops the last copy of a real key logs an error, and none waits if all replicas stop.
+// Only a Close that drops the last copy of a real key logs an error, and none waits long if all replicas stop.
 func TestCloseLogsLossOfLastCopy(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ hasKey, together bool }{{false, false}, {true, false}, {true, true}} {
