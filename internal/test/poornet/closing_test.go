@@ -16,6 +16,9 @@ import (
 // closeLimit is the longest Close with the default options, unless removals make progress.
 const closeLimit = 7 * time.Second
 
+// heirPoll is how long a replica that was not removed waits for silent members to say that they have the keys.
+const heirPoll = 1500 * time.Millisecond
+
 // withSecret adds a round trip to the handshake of each connection.
 func withSecret(o *chubby.Options) { o.Secret = []byte("4f1c9a7be2d05638a1f7c3e9b8d20465") }
 
@@ -147,7 +150,7 @@ func TestClosingLastMemberIsQuick(t *testing.T) {
 			cell.Partition([]int{order[last]})
 			cell.Crash(order[2])
 			cell.Crash(order[1-last])
-			wantAtMost(t, "Close", closeNodes(cell, 0, order[last]), 2500*time.Millisecond)
+			wantAtMost(t, "Close", closeNodes(cell, 0, order[last]), 2500*time.Millisecond+heirPoll)
 		})
 	}
 }
@@ -156,7 +159,7 @@ func TestClosingLastMemberIsQuick(t *testing.T) {
 // each other do not extend their wait.
 func TestClosingAllButFrozenMemberIsQuick(t *testing.T) {
 	slow.SkipUnlessEnabled(t)
-	for apart, limit := range map[time.Duration]time.Duration{0: 3 * time.Second, 50 * time.Millisecond: closeLimit} {
+	for apart, limit := range map[time.Duration]time.Duration{0: 3*time.Second + heirPoll, 50 * time.Millisecond: closeLimit} {
 		runCase(t, fmt.Sprint(apart, " apart"), func(t *testing.T) {
 			cell, order := newOrderedCell(t, 3, time.Millisecond, withoutDisks)
 			freeze(t, cell, order[2])
