@@ -81,9 +81,16 @@ func (n *Incarnation) finishMirror() {
 	}
 	if v := n.lastMirrorView(); v.Root != nil {
 		ledLast := v.CellID != "" && n.Member.LedTerm() >= v.Root.Term()
-		if ledLast || !n.othersStay.Load() {
-			n.Mirror.Finish(v, mirror.Ending{LedLast: ledLast, AllLeave: n.allLeave.Load()})
+		if (ledLast || !n.othersStay.Load()) && n.Mirror.Finish(v, mirror.Ending{LedLast: ledLast, AllLeave: n.allLeave.Load()}) {
+			return
 		}
+	}
+	n.logUnsavedWrites()
+}
+
+func (n *Incarnation) logUnsavedWrites() {
+	if n.lacksHeir.Swap(false) {
+		n.log.Error("the writes that the mirror lacks are lost with this node, unless it can still save them, or another replica has them")
 	}
 }
 

@@ -93,8 +93,8 @@ func (n *Incarnation) leave() (stays bool) {
 func (n *Incarnation) logLostKeys() {
 	if n.Mirror == nil {
 		rejoin.LogLostKeys(n.log)
-	} else {
-		n.log.Error("the writes that the mirror lacks are lost with this node, unless it can still save them, or another replica has them")
+	} else if n.lacksHeir.Store(true); n.Life.Stopped() { // Otherwise finishMirror is still to come, and may save them.
+		n.logUnsavedWrites()
 	}
 }
 

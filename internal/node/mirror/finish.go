@@ -29,7 +29,8 @@ type Ending struct {
 
 // Finish saves the last state of an incarnation whose goroutines have ended. If the cell ends with it, Finish
 // also saves that the locks are free, and closes the head, so that the next bootstrap need not wait.
-func (m *Mirror) Finish(v View, e Ending) {
+// It reports whether the mirror has the keys of v.
+func (m *Mirror) Finish(v View, e Ending) (saved bool) {
 	limit, began := lastSaveMax, time.Now()
 	if m.config.Life.Err() != nil {
 		limit = finishTimeout
@@ -46,13 +47,13 @@ func (m *Mirror) Finish(v View, e Ending) {
 	}
 	for attempt := 1; ; attempt++ {
 		responded, err := m.saveLast(ctx, v, e.LedLast && e.AllLeave)
-		if err == nil {
-			return
+		if h := m.seen.Load(); err == nil {
+			return h != nil && h.isOwnedBy(v)
 		}
 		hasFailed := time.Since(began) >= finishTimeout && (!responded || attempt >= lastSaveAttempts)
 		if hasFailed || !life.Sleep(ctx, finishTimeout/30) {
 			m.config.Logger.Error("the mirror may lack the newest writes of this replica", "err", err)
-			return
+			return false
 		}
 	}
 }

@@ -269,3 +269,35 @@ func TestOpenRefusesMirrorWithoutExpectOrWithDir(t *testing.T) {
 		}
 	}
 }
+
+// A store that has failed just before Close, but takes the last save, has lost nothing.
+func TestCloseAfterBriefFaultLogsNoLoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		link := newLink()
+		g := startFilled(t, using(link))
+		link.Down.Store(true)
+		g.set("2")
+		time.Sleep(4 * time.Second)
+		link.Down.Store(false)
+		g.restartAll(g.Stop)
+		g.want("2", 20*time.Second)
+		if losses := g.log.takeLosses(); losses != "" {
+			t.Error(losses)
+		}
+	})
+}
+
+// A cell that does not own the mirror saves nothing, so its Close logs the loss although the store works.
+func TestCloseOfStrangerLogsTheLoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		owner, stranger := newLink(), newLink()
+		startFilled(t, using(owner))
+		g := startFilled(t, using(stranger))
+		stranger.Store.Restore(owner.Store.Values())
+		time.Sleep(4 * time.Second)
+		all(g.Stop)
+		if losses := g.log.takeLosses(); !strings.Contains(losses, "lost with this node") {
+			t.Errorf("Close logged %q", losses)
+		}
+	})
+}
