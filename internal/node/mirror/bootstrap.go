@@ -80,7 +80,7 @@ func (m *Mirror) Approve(list storage.Founding, newest leadership.Copy) (ok bool
 
 // load makes this replica a survivor of the cell in h, unless the newest survivor has all that was saved.
 func (m *Mirror) load(h head, newest leadership.Copy) error {
-	s, err := m.readSaved(m.config.Life.Life())
+	s, err := m.readSaved(m.config.Life.Life(), loadTimeout)
 	if err != nil {
 		return err
 	}

@@ -118,7 +118,7 @@ func (m *Mirror) readHeadWithin(ctx context.Context, limit time.Duration) (head,
 
 // rebuildHead gives a missing head back to the cell of the copy. It returns nil only if there is no copy.
 func (m *Mirror) rebuildHead(ctx context.Context) error {
-	s, err := m.readSaved(ctx)
+	s, err := m.readSaved(ctx, loadTimeout)
 	if err != nil || s.copy.version == "" {
 		return err
 	}

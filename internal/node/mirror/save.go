@@ -96,7 +96,11 @@ func (m *Mirror) save(ctx context.Context, v View, need position, isLast bool) e
 func (m *Mirror) reread(ctx context.Context, v View, isLast bool) error {
 	s := &m.saver
 	s.readAt = time.Time{}
-	read, err := m.readSaved(ctx)
+	limit := loadTimeout
+	if s.copyBytes > 0 { // After a failover a read can hang, although the store works again.
+		limit = min(limit, transferTimeout(max(s.copyBytes, int(v.Root.Counts().Bytes))))
+	}
+	read, err := m.readSaved(ctx, limit)
 	if err != nil {
 		return err
 	}
@@ -197,15 +201,14 @@ func (m *Mirror) seal(ctx context.Context) error {
 // replace swaps old for next, in the store and in memory. It reads the value back, which gives the new
 // version, and shows a store that cuts values off. After an error, everything must be read again.
 func (m *Mirror) replace(ctx context.Context, in register.Register, old *value, next value, name string) error {
-	const slowestBytesPerSecond = bytesPerSecond / 8
-	ctx, cancel := context.WithTimeout(ctx, slowTimeout+time.Duration(len(next.bytes))*time.Second/slowestBytesPerSecond)
+	ctx, cancel := context.WithTimeout(ctx, transferTimeout(len(next.bytes)))
 	defer cancel()
 	readAt := m.saver.readAt
 	m.saver.readAt = time.Time{}
 	if err := in.Swap(ctx, old.version, next.bytes); err != nil {
 		return fmt.Errorf("cannot write %d bytes to the mirror's %s: %w", len(next.bytes), name, err)
 	}
-	read, err := loadValue(ctx, in)
+	read, err := loadValue(ctx, in, loadTimeout)
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ import (
 
 const (
 	labelPrefix = "chubby mirror 1 "
-	loadTimeout = time.Minute // for the copy or the changes, whose size is not known before
+	loadTimeout = time.Minute // for the copy or the changes, if their size is not known
 )
 
 // position orders the states of a line.
@@ -99,8 +99,11 @@ func (v value) unpack(w io.Writer) error {
 	return err
 }
 
-func loadValue(ctx context.Context, from register.Register) (v value, err error) {
-	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
+// transferTimeout limits a call for a value of about this size.
+func transferTimeout(size int) time.Duration { return slowTimeout + 8*costOf(size) }
+
+func loadValue(ctx context.Context, from register.Register, limit time.Duration) (v value, err error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	if v.bytes, v.version, err = from.Load(ctx); err != nil {
 		return value{}, fmt.Errorf("cannot read the mirror's store: %w", err)
@@ -112,11 +115,11 @@ func loadValue(ctx context.Context, from register.Register) (v value, err error)
 type saved struct{ copy, changes value }
 
 // readSaved reads the changes before the copy; see step 2 of the argument.
-func (m *Mirror) readSaved(ctx context.Context) (s saved, err error) {
-	if s.changes, err = loadValue(ctx, m.changes); err != nil {
+func (m *Mirror) readSaved(ctx context.Context, limit time.Duration) (s saved, err error) {
+	if s.changes, err = loadValue(ctx, m.changes, limit); err != nil {
 		return saved{}, err
 	}
-	if s.copy, err = loadValue(ctx, m.copy); err != nil {
+	if s.copy, err = loadValue(ctx, m.copy, limit); err != nil {
 		return saved{}, err
 	}
 	s.changes.label, s.copy.label = parseLabel(s.changes.bytes), parseLabel(s.copy.bytes)

@@ -308,3 +308,18 @@ func TestEarlierReadsDelayNoSave(t *testing.T) {
 		}
 	})
 }
+
+// The calls that began during an outage never return, as after a failover. Saving resumes when the last of them has timed out.
+func TestHangingReadDelaysSavesBriefly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		link := newLink()
+		g := startFilled(t, using(link))
+		link.Hangs.Store(true)
+		g.set("2")
+		time.Sleep(13 * time.Second)
+		link.Hangs.Store(false)
+		time.Sleep(20 * time.Second)
+		g.restartAll(g.Crash)
+		g.want("2", 20*time.Second)
+	})
+}
