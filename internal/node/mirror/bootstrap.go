@@ -64,7 +64,7 @@ func (m *Mirror) Approve(list storage.Founding, newest leadership.Copy) (ok bool
 		return true, nil
 	}
 	if err := m.obstacleIn(h); err != nil {
-		return false, err
+		return false, cmp.Or(m.Obstacle(0), err) // A head cannot die in a read-only store, so that cause comes first.
 	}
 	if m.offer.head == nil || m.offer.head.version != h.version || !m.offer.isCoveredBy(newest) { // A survivor can exit.
 		m.offer = bootstrap{}
