@@ -4,8 +4,6 @@ import (
 	"bufio"
 	"fmt"
 	"io"
-	"maps"
-	"slices"
 
 	"github.com/chubbygo/chubby/internal/base/sum"
 )
@@ -20,8 +18,8 @@ const changesMagic = "chubbyCH"
 // Changes is not safe for concurrent use.
 type Changes struct {
 	last   *State
-	keys   [len(mapSections)]map[string]changedKey // a key leaves when neither the base nor last has it
-	writes int64                                   // the number of calls of Write
+	keys   [len(mapSections)]tree[changedKey] // a key leaves when neither the base nor last has it
+	writes int64                              // the number of calls of Write
 }
 
 type changedKey struct {
@@ -30,13 +28,7 @@ type changedKey struct {
 }
 
 // NewChanges returns the empty changes of base.
-func NewChanges(base *State) *Changes {
-	c := &Changes{last: base}
-	for i := range c.keys {
-		c.keys[i] = map[string]changedKey{}
-	}
-	return c
-}
+func NewChanges(base *State) *Changes { return &Changes{last: base} }
 
 // Advance adds the changes up to next. It is quick if one Machine has made next from the previous
 // state. Otherwise the result is still correct, but every key counts as changed.
@@ -54,14 +46,14 @@ func (c *Changes) Advance(next *State) {
 }
 
 func (c *Changes) note(section int, key string, inLast, inNext bool) {
-	k, ok := c.keys[section][key]
+	k, ok := c.keys[section].get(key)
 	if !ok {
 		k.inBase = inLast
 	}
 	if k.since = c.writes; k.inBase || inNext {
-		c.keys[section][key] = k
+		c.keys[section].set(key, k)
 	} else {
-		delete(c.keys[section], key)
+		c.keys[section].delete(key)
 	}
 }
 
@@ -72,7 +64,7 @@ func (c *Changes) Write(w io.Writer) (size, repeated int64, err error) {
 	c.last.writeCell(p)
 	for i, section := range mapSections {
 		p.begin(byte(sectionSlots + i))
-		for _, key := range slices.Sorted(maps.Keys(c.keys[i])) {
+		c.keys[i].ascend("", func(key string, k changedKey) bool {
 			before := p.size()
 			p.rec = p.rec[:0]
 			p.text(key)
@@ -80,8 +72,9 @@ func (c *Changes) Write(w io.Writer) (size, repeated int64, err error) {
 			if section.writeKey(p, c.last, key); p.size() == before {
 				p.record()
 			}
-			repeated += (p.size() - before) * (c.writes - c.keys[i][key].since)
-		}
+			repeated += (p.size() - before) * (c.writes - k.since)
+			return true
+		})
 		p.end()
 	}
 	c.writes++
