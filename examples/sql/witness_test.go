@@ -32,7 +32,7 @@ func TestSQLWitnessPassesConformance(t *testing.T) {
 				}
 			}
 			witnesstest.Test(t, open("orders"))
-			witnesstest.Test(t, open("orders-2")) // another cell in the same table
+			witnesstest.Test(t, open("orders-2"))                 // another cell in the same table
 			witnesstest.TestMirror(t, func() witnesstest.Mirror { // it may have the name of a witness
 				m, err := sqlwitness.NewMirror(d.open(t), "orders")
 				if err != nil {
