@@ -12,6 +12,9 @@ import (
 
 // Each replica that waits for the mirror names the cause in status, doctor, its page and its probe.
 func TestBootstrapNamesMirrorAsCause(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it starts many cells")
+	}
 	const repair, restore = "repair the mirror's store", "restore the store's values"
 	edit := func(change func(memmirror.Values)) func(*fleet, *memmirror.Link) {
 		return func(_ *fleet, l *memmirror.Link) { l.Store.Edit(change) }

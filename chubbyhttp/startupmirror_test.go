@@ -44,6 +44,9 @@ func (r *rollout) wantKey(p rolloutPod) {
 
 // A mirror that shows a running cell stalls a faulty rollout, even if nothing else shows that cell.
 func TestStartupStallsWhileMirrorShowsCell(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it starts many cells")
+	}
 	for name, mistake := range map[string]func(*rollout, *chubby.Options){
 		"Join":   func(r *rollout, _ *chubby.Options) { r.list(new1, new2, new3) },
 		"port":   func(_ *rollout, o *chubby.Options) { o.Listen, o.Join = ":8901", []string{"orders:8901"} },
@@ -70,6 +73,9 @@ func TestStartupStallsWhileMirrorShowsCell(t *testing.T) {
 
 // After a crash of all pods, the probe names a fault of the mirror, and passes when that fault has ended.
 func TestStartupWaitsForMirror(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it starts many cells")
+	}
 	for cause, fault := range map[string]func(*memmirror.Link){
 		"the store is down": func(l *memmirror.Link) { l.Down.Store(true) },
 		"may be read-only":  func(l *memmirror.Link) { l.ReadOnly.Store(true) },
