@@ -11,7 +11,7 @@ import (
 // A re-elected Raft leader refuses to append a command to its log if it accepted that command
 // during an earlier term as leader.
 func TestLogRefusesEntryAdmittedInEarlierTerm(t *testing.T) {
-	l := raftLog{raft.NewInmemStore(), func() (uint64, uint64) { return 0, 0 }, func() uint64 { return 0 }, new(atomic.Bool), func() uint64 { return 0 }, nil}
+	l := raftLog{raft.NewInmemStore(), func() (uint64, uint64) { return 0, 0 }, func(uint64) uint64 { return 0 }, new(atomic.Bool), func() uint64 { return 0 }, nil}
 	entry := func(index, term, admitted uint64) *raft.Log {
 		e := markWithTerm(admitted, []byte("x"))
 		e.Index, e.Term = index, term
@@ -49,7 +49,7 @@ func TestCompactionKeepsTrailingEntries(t *testing.T) {
 		{"everything", last, 0, 1, last, 0, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			l := raftLog{raft.NewInmemStore(), func() (uint64, uint64) { return c.covered, 1 }, func() uint64 { return c.owed }, new(atomic.Bool), func() uint64 { return 0 }, nil}
+			l := raftLog{raft.NewInmemStore(), func() (uint64, uint64) { return c.covered, 1 }, func(uint64) uint64 { return c.owed }, new(atomic.Bool), func() uint64 { return 0 }, nil}
 			for i := uint64(1); i <= last; i++ {
 				if err := l.StoreLog(&raft.Log{Index: i, Term: 1}); err != nil {
 					t.Fatal(err)
