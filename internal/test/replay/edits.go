@@ -3,7 +3,7 @@ package main
 // knownVersions lists the Go releases with which replay is known to be deterministic. A release can
 // add a source of nondeterminism even though all edits still apply. So add a release here only if
 // "go test ./internal/test/replay -long" and the step "replay" of .ci/run pass with it.
-var knownVersions = []string{"go1.26"}
+var knownVersions = []string{"go1.27"}
 
 // edit changes a file of the standard library. It adds no line, so stack traces stay true.
 type edit struct {
@@ -40,7 +40,7 @@ var edits = []edit{
 	{"crypto/internal/sysrand/rand.go", matchFuncHead(`Read`), `$0 if replayRead(b) { return };`},
 
 	// The iteration order of maps.
-	{"runtime/alg.go", `\[i\] = (uintptr\()?bootstrapRand\(\)`, `[i] = ${1}replayMix(uint64(i) + 1)`},
+	{"internal/runtime/maps/runtime_alg.go", `\[i\] = (uintptr\()?bootstrapRand\(\)`, `[i] = ${1}replayMix(uint64(i) + 1)`},
 	{"runtime/rand.go", `(func maps_rand\(\) uint64 \{\n\treturn) rand\(\)`, `$1 replayMapRand()`},
 	{"runtime/rand.go", matchFuncHead(`rand`), `$0 if getg().bubble != nil { return replayMapRand() };`}, // for maps on the stack
 	{"os/tempfile.go", sourceName, `$1.replayFreshRand`},
