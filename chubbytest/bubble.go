@@ -17,7 +17,6 @@ const hangAfter = 30 * time.Second
 // runInBubble calls f in a synctest bubble. It returns when f and its cleanups have, or when the
 // simulation hangs. The goroutines of a bubble that hangs are abandoned, because Go cannot stop them.
 func (s *simulation) runInBubble(t *testing.T, f func(*testing.T)) {
-	defer avoidRaceDetectorCrash()()
 	done, bubble := make(chan struct{}), make(chan stacks.Bubble, 1)
 	go func() {
 		var finished atomic.Bool

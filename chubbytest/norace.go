@@ -1,5 +1,0 @@
-//go:build !race
-
-package chubbytest
-
-func avoidRaceDetectorCrash() (restore func()) { return func() {} }
