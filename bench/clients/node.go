@@ -101,7 +101,7 @@ func (n *process) isLeader() bool {
 func runNode(id, dir, peers string) error {
 	peers, secured := strings.CutSuffix(peers, securedSuffix)
 	list := make(map[string]string)
-	for _, p := range strings.Split(peers, ",") {
+	for p := range strings.SplitSeq(peers, ",") {
 		id, addr, _ := strings.Cut(p, "=")
 		list[id] = addr
 	}

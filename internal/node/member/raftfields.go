@@ -45,8 +45,8 @@ func LinkRaft[T any]() (restore func()) {
 func findRaftFields(t reflect.Type) raftFields {
 	found := raftFields{conf: findField[atomic.Value](t, "conf"), confMu: findField[sync.Mutex](t, "confReloadMu")}
 	// The types of raft's futures are private too, so take one from the channel that carries it.
-	for i := range t.NumField() {
-		if c := t.Field(i).Type; c.Kind() == reflect.Chan && c.Elem().Implements(reflect.TypeFor[raft.ApplyFuture]()) {
+	for field := range t.Fields() {
+		if c := field.Type; c.Kind() == reflect.Chan && c.Elem().Implements(reflect.TypeFor[raft.ApplyFuture]()) {
 			found.shutdownCh = found.shutdownCh || findShutdownCh(c.Elem()) != nil
 		}
 	}
