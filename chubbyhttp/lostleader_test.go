@@ -109,7 +109,9 @@ func loseLeader(t *testing.T, c interruption, upload, phase, event string) {
 	go func() {
 		defer close(ended)
 		if resp, err := p.client.RoundTrip(r); err == nil {
-			defer context.AfterFunc(ctx, func() { resp.Body.Close() })()
+			if resp.StatusCode == http.StatusSwitchingProtocols { // ctx ends the reads of any other response
+				defer context.AfterFunc(ctx, func() { resp.Body.Close() })()
+			}
 			io.Copy(io.Discard, resp.Body)
 			resp.Body.Close()
 		}
