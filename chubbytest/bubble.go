@@ -69,6 +69,10 @@ func (s *simulation) watchProgress(b stacks.Bubble, done <-chan struct{}) {
 }
 
 func describeHang(h stacks.Hang) (problem, hint string) {
+	if h.Deadlock && h.Stack.Calls("net/http.maybeDrainBody") {
+		return "virtual time has stopped, because the body of an HTTP response was closed during a read",
+			"That is fine in production, but net/http then waits for a sync.Mutex. Cancel the request instead; see docs/testing.md."
+	}
 	if h.Deadlock {
 		return "virtual time has stopped, because a goroutine waits for a sync.Mutex" + h.Stack.Where(),
 			"Unless this is a deadlock, the mutex is probably held across a Call or a call to the node. That is fine in production.\n" +

@@ -142,6 +142,25 @@ func TestMutexAcrossCallIsReported(t *testing.T) {
 	}, "waits for a sync.Mutex", "(rules_test.go:", "sync.Locker")
 }
 
+func TestBodyClosedDuringReadIsReported(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
+	mustFailInChild(t, func(*testing.T, *chubbytest.Cell) chubbytest.Service {
+		return unchecked(func(ctx context.Context, p *process) error {
+			go http.Serve(p.Listen(80), http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				w.(http.Flusher).Flush()
+				<-ctx.Done()
+			}))
+			response, err := (&http.Client{Transport: p.Transport()}).Get("http://" + p.Node.Status().ID)
+			if err != nil {
+				return err
+			}
+			time.AfterFunc(time.Second, func() { response.Body.Close() })
+			_, err = io.ReadAll(response.Body)
+			return err
+		})()
+	}, "closed during a read", "Cancel the request")
+}
+
 func TestWaitOutsideBubbleIsReported(t *testing.T) {
 	slow.SkipUnlessEnabled(t)
 	if testing.Short() {
