@@ -18,8 +18,7 @@ var (
 
 func TestMain(m *testing.M) {
 	slow.CollectGarbageLessOften()
-	// A bubble needs less CPU time on one processor, and the race detector can crash on several; see
-	// chubbytest/race.go. The flag -cpu overrides this.
+	// A bubble needs less CPU time on one processor. The flag -cpu overrides this.
 	runtime.GOMAXPROCS(1)
 	m.Run()
 }
