@@ -16,10 +16,12 @@ import (
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/internal/test/memmirror"
+	"github.com/chubbygo/chubby/internal/test/shellenv"
 	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 func TestMain(m *testing.M) {
+	shellenv.Hide()
 	slow.CollectGarbageLessOften()
 	os.Exit(m.Run())
 }
