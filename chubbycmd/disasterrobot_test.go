@@ -170,7 +170,8 @@ func (r *robot) readLogs(report health.Report) (acted bool) {
 // correctPeers follows the advice for an empty node that waits for its Peers beside a working cell.
 func (r *robot) correctPeers(f health.Finding) bool {
 	m, leader := r.named(f.Text, `.*`)[0], r.named(f.Cure, `Join set to \S* and without Peers`)
-	waitsForAddresses := strings.Contains(f.Text, "obsolete addresses") || strings.Contains(f.Text, "all of Peers must be up")
+	waitsForAddresses := strings.Contains(f.Text, "obsolete addresses") || strings.Contains(f.Text, "all of Peers must be up") ||
+		strings.Contains(f.Text, "knows a cell at its address") && strings.Contains(f.Text, ": peer ") // the peers that do not respond follow
 	if len(leader) == 0 || !waitsForAddresses {
 		return false
 	}
