@@ -26,6 +26,9 @@ type quorum struct {
 // putInto returns stamp with q in the six digits that follow the token: two for the replicas, and four for the wait.
 func (q quorum) putInto(stamp string) string {
 	digits := strconv.Itoa(1_00_0000 + min(q.replicas, 99)*1_0000 + int(min(q.waited, demotionTime)/waitUnit))
+	if digits[1:] == stamp[42:48] {
+		return stamp
+	}
 	return stamp[:42] + digits[1:] + stamp[48:]
 }
 
@@ -51,14 +54,14 @@ const (
 
 	// presentReplica matches a line of INFO for a replica that has loaded its copy, and has just reported its offset.
 	// The lag can be -1, because Redis subtracts the times of two clocks.
-	presentReplica = `'state=online,offset=[1-9][0-9]*,lag=[-]?[01][^0-9]'`
+	presentReplica = `state=online,offset=[1-9][0-9]*,lag=[-]?[01][^0-9]`
 
 	// readLayout returns how many replicas are present, the server's layout, and the milliseconds since a call first
-	// saw that layout. The layout changes whenever a replica comes, goes or breaks its silence, and the counts of
+	// saw that layout. The layout changes whenever a replica comes, goes or responds again, and the counts of
 	// synchronizations keep an earlier layout from returning. The clock is a key that expires after ARGV[1] ms.
 	// There is no such key in a cluster, where it would need the record's slot, or if the user may not write it.
 	readLayout = `local info, stats = redis.call('INFO', 'replication'), redis.call('INFO', 'stats')
-		local others, present = info:gsub(` + presentReplica + `, '')
+		local others, present = info:gsub('` + presentReplica + `', '')
 		local layout = info:match('master_replid:%x+') .. info:match('connected_slaves:%d+') ..
 			stats:match('sync_full:%d+') .. stats:match('sync_partial_ok:%d+') .. ' ' .. present
 		for offset in others:gmatch('state=online,offset=%d+') do layout = layout .. offset end

@@ -30,6 +30,10 @@ var questions sync.Map
 //
 // A slow question outlasts its call, because go-redis leaves an unreachable Sentinel for the others only while its
 // context lasts. Closing the client ends it. Meanwhile, further questions would wait for the same Sentinel.
+//
+// Even a quick question needs the goroutine, although that costs about 40 µs. go-redis asks under a mutex that ignores
+// the context, and so may the user's Dialer, so either could hold up the caller for far longer than its deadline.
+// The attempt to connect must be real too, because a Dialer may retry or count the attempts that fail.
 func askSentinel(ctx context.Context, db redis.UniversalClient) bool {
 	if !usesSentinel(db) {
 		return false

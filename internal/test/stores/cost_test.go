@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	redisfence "github.com/chubbygo/chubby/contrib/redis"
 )
 
@@ -41,6 +43,34 @@ func BenchmarkRedisEval(b *testing.B) {
 			slices.Sort(times)
 			b.ReportMetric(float64(times[len(times)/2]), "median-ns/op")
 		})
+	}
+}
+
+// BenchmarkRedisTerm measures the first call of a term, which is every call of a program with a lock for each job.
+func BenchmarkRedisTerm(b *testing.B) {
+	for _, replicas := range []int{0, 1} {
+		primary, _ := startReplicated(b, replicas)
+		_, addr := startSentinel(b, primary, replicas)
+		generation := uint64(0)
+		for _, name := range []string{"direct", "sentinel"} {
+			db := primary
+			if name == "sentinel" {
+				db = redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "jobs", SentinelAddrs: []string{addr}, ContextTimeoutEnabled: true})
+				defer db.Close()
+			}
+			for _, keeping := range []string{"kept", "new"} {
+				b.Run(fmt.Sprintf("replicas=%d/client=%s/guard=%s", replicas, name, keeping), func(b *testing.B) {
+					guard := redisfence.New("", "/jobs", "fence")
+					for b.Loop() {
+						if generation++; keeping == "new" {
+							guard = redisfence.New("", "/jobs", "fence")
+						}
+						_, err := guard.Eval(b.Context(), db, grant(epoch, generation), push, []string{"jobs"}, "job")
+						must(b, err)
+					}
+				})
+			}
+		}
 	}
 }
 

@@ -87,6 +87,33 @@ func TestRedisRecordRemembersReplica(t *testing.T) {
 	}
 }
 
+// A call whose deadline is shorter than one WAIT still adds to the time in the record, or such calls would fail forever.
+func TestRedisShortCallsCountAsWaiting(t *testing.T) {
+	forEachPath(t, func(t *testing.T, wrap func(*redis.Client) redis.UniversalClient) {
+		primary, _ := startReplicated(t, 1)
+		client := redis.NewClient(&redis.Options{Addr: primary.Options().Addr, Username: "app", Password: "app", ContextTimeoutEnabled: true})
+		defer client.Close()
+		// Without INFO, nothing but a WAIT can tell how long the replica has been missing.
+		must(t, primary.Do(t.Context(), "ACL", "SETUSER", "app", "on", ">app", "+@all", "-info", "~fence").Err())
+		must(t, primary.Set(t.Context(), "fence", fmt.Sprintf("%020d:%020d:02%018d", epoch, 1, 0), 0).Err())
+		generation := uint64(1)
+		await(t, func(ctx context.Context) error { // on a busy machine, the script can miss the deadline
+			short, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+			defer cancel()
+			generation++
+			_, err := redisfence.New("", "/jobs", "fence").Eval(short, wrap(client), grant(epoch, generation), "return 1", nil)
+			if err == nil {
+				t.Fatal("a call is confirmed without the second replica")
+			}
+			record, getErr := primary.Get(t.Context(), "fence").Result()
+			if must(t, getErr); record[44:48] == "0000" {
+				return fmt.Errorf("the record %s has no time after: %w", record, err)
+			}
+			return nil
+		})
+	})
+}
+
 // A process waits once for a missing replica, and not once for each record, even if it may write no other key.
 func TestRedisProcessWaitsOnceForMissingReplica(t *testing.T) {
 	t.Parallel()

@@ -23,7 +23,7 @@ import (
 )
 
 // startSentinel starts a Sentinel that knows primary by the name jobs, and n replicas.
-func startSentinel(t *testing.T, primary *redis.Client, n int) (sentinel *redis.SentinelClient, addr string) {
+func startSentinel(t testing.TB, primary *redis.Client, n int) (sentinel *redis.SentinelClient, addr string) {
 	port, settings := freePorts(t, 1)[0], filepath.Join(t.TempDir(), "sentinel.conf")
 	must(t, os.WriteFile(settings, fmt.Appendf(nil, "bind 127.0.0.1\nport %s\nsentinel monitor jobs 127.0.0.1 %s 1\n", port, portOf(primary)), 0o600))
 	start(t, "redis-server", settings, "--sentinel")
@@ -41,12 +41,13 @@ func startSentinel(t *testing.T, primary *redis.Client, n int) (sentinel *redis.
 }
 
 // freeze stops a server that the test has started, which then accepts connections but never responds.
-func freeze(t *testing.T, addr string) {
+func freeze(t *testing.T, addr string) (pid int) {
 	server := redis.NewClient(&redis.Options{Addr: addr, ReadTimeout: time.Minute})
 	defer server.Close()
 	pid, err := strconv.Atoi(server.InfoMap(t.Context(), "server").Item("Server", "process_id"))
 	must(t, err)
 	must(t, syscall.Kill(pid, syscall.SIGSTOP))
+	return pid
 }
 
 // connectBySentinel returns a client that has subscribed to the Sentinel at addr, and has a connection to the primary.
@@ -122,6 +123,37 @@ func TestRedisNewTermAsksSentinel(t *testing.T) {
 		generation++
 		if _, _, err := l.lead(ctx, grant(epoch, generation)); err != nil || next.DBSize(ctx).Val() == 0 {
 			return errors.Join(err, errors.New("the term has begun on the former primary"))
+		}
+		return nil
+	})
+}
+
+// A question that has used up its time continues after the call, and moves the client once Sentinel responds.
+func TestRedisSlowQuestionOutlastsCall(t *testing.T) {
+	t.Parallel()
+	former, next := startRedis(t), startRedis(t)
+	sentinel, addr := startSentinel(t, former, 0)
+	client := redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "jobs", SentinelAddrs: []string{addr},
+		ReadTimeout: time.Minute, ContextTimeoutEnabled: true,
+		Dialer: func(ctx context.Context, network, to string) (net.Conn, error) {
+			if network != "tcp" { // a Dialer with retries would hold up the question
+				t.Errorf("the Dialer gets the network %q", network)
+			}
+			return new(net.Dialer).DialContext(ctx, network, to)
+		}})
+	defer client.Close()
+	await(t, func(ctx context.Context) error { return client.Ping(ctx).Err() })
+	must(t, sentinel.Remove(t.Context(), "jobs").Err())
+	must(t, sentinel.Monitor(t.Context(), "jobs", "127.0.0.1", portOf(next), "1").Err())
+	pid := freeze(t, addr)
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Second)
+	defer cancel()
+	_, _, err := redisList(t, client).lead(ctx, grant(epoch, 1))
+	must(t, err)
+	must(t, syscall.Kill(pid, syscall.SIGCONT))
+	await(t, func(ctx context.Context) error {
+		if err := client.Incr(ctx, "moved").Err(); err != nil || next.DBSize(ctx).Val() == 0 {
+			return errors.Join(err, errors.New("the client still uses the former primary"))
 		}
 		return nil
 	})
