@@ -21,7 +21,7 @@ type wait struct {
 	quorum    quorum    // what this call needs; afterwards, even after an error, what the next call needs
 	stepBegan time.Time // the end of the last WAIT, or the start of the wait
 
-	early  context.Context // the caller's, which ends the wait between two steps
+	early  context.Context // the caller's context, which stops the wait between two steps
 	late   context.Context // a lateContext, for the requests
 	cancel func()          // nil until grantGrace
 }
@@ -74,7 +74,7 @@ func (w *wait) recordAcks(acks int) bool {
 // grantGrace lets further requests begin until a little after the caller's context has expired or been cancelled.
 // Only a WAIT that has returned counts as waiting, so calls with short deadlines could otherwise never do without
 // a replica. The grace would slow each call by about 2 %, so a call gets it only when a replica is late, or when
-// the caller's context keeps the first WAIT from beginning.
+// the caller's context keeps the first WAIT from beginning within the wait's first second.
 func (w *wait) grantGrace() {
 	if w.cancel != nil {
 		return
