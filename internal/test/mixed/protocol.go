@@ -9,6 +9,7 @@ import (
 // The paths that the service uses.
 const (
 	KeysPath     = "/keys"
+	LargePath    = "/large"
 	LockPath     = "/lock"
 	ElectionPath = "/election"
 )
@@ -23,6 +24,8 @@ const (
 	Rest     Request = "rest"     // stop the load, and wait for it
 	StepDown Request = "stepdown" // let the next candidate lead, if this process leads
 	Read     Request = "read"     // return Keys
+	Fill     Request = "fill"     // write the large keys
+	Compare  Request = "compare"  // fail unless the large keys are whole
 	Status   Request = "status"   // return Status and CellLevel; only for a node
 	Snapshot Request = "snapshot" // write a snapshot; only for a node
 )

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/contrib/witness"
 	"github.com/chubbygo/chubby/fence"
 	"github.com/chubbygo/chubby/internal/node/member"
 	"github.com/chubbygo/chubby/internal/test/inspect"
@@ -87,6 +88,11 @@ func (s *service) connect() error {
 	if err != nil {
 		return err
 	}
+	if url := os.Getenv("CHUBBY_MIRROR"); url != "" {
+		if o.Mirror, err = witness.OpenMirror(url); err != nil {
+			return err
+		}
+	}
 	if s.node, err = chubby.Open(o); err != nil {
 		return err
 	}
@@ -120,6 +126,10 @@ func (s *service) serve(request mixed.Request, response *mixed.Response) error {
 			response.Keys[e.Path] = mixed.Key{Value: string(e.Data), TTL: e.Stat.TTL}
 		}
 		return err
+	case mixed.Fill:
+		return writeLargeKeys(ctx, s.client)
+	case mixed.Compare:
+		return compareLargeKeys(ctx, s.client)
 	case mixed.Status:
 		response.Status = s.node.Status()
 		// No public call returns the level of the cell.
