@@ -2,10 +2,10 @@
 # show_scheduler. A fault is a function that fails at its first failed command.
 set -Eeuo pipefail
 cd "$(dirname "$(realpath "$0")")/../.."
-cluster=$PWD/.ci/schedulers/cluster manifests=$PWD/examples/$SCHEDULER IMAGE=localhost/chubby:1
+cluster=$PWD/.ci/schedulers/cluster manifests=$PWD/examples/$SCHEDULER IMAGE=localhost/chubby:1 docker_env=()
 . .ci/hosts/tests.sh
 
-docker() { "$cluster" in control env IMAGE=$IMAGE docker "$@"; }
+docker() { "$cluster" in control env IMAGE=$IMAGE "${docker_env[@]}" docker "$@"; }
 
 # follow_comment FILE PATTERN runs the matching commands in the comment at the top of an example.
 follow_comment() {
@@ -65,6 +65,11 @@ kept_key() {
 	[ "$current_cell" = "$cell" ]
 	has_key
 }
+next_cell_has_key() {
+	await 300 healthy
+	[ "$current_cell" != "$cell" ]
+	has_key
+}
 has_key() { [ "$(chubby get /key)" = "before $fault" ]; }
 
 # crash ID... freezes all these processes before it kills any. Otherwise the second follower could live
@@ -72,17 +77,6 @@ has_key() { [ "$(chubby get /key)" = "before $fault" ]; }
 crash() { kill -STOP "$@"; kill -9 "$@"; await 60 exited "$@"; }
 fault_crash() { crash "$leader"; kept_key; }
 
-# partition CONDITION... cuts the followers' nodes off from the Raft leader and the scheduler. It heals
-# the partition some time after the condition shows that the scheduler has reacted.
-partition() {
-	cut_nodes=$follower_nodes cut_members=$followers
-	"$cluster" cut $cut_nodes
-	await 300 "$@"
-	sleep 60 # twice AutoReplace, so that a second cell would have bootstrapped
-	never_two_leaders
-	await 60 cut_member_leads
-	"$cluster" heal $cut_nodes
-}
 cut_member_leads() { grep " leader $cell " now | grep -wF "$cut_nodes"; }
 
 # run_faults NAME... causes one fault after the other. Their output is shown only if one fails.
