@@ -1,26 +1,35 @@
 package witness
 
 import (
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 )
 
-// A register whose file was deleted advises a restart, after which the register opens again.
-func TestDeletedFileAdvisesRestart(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "register")
-	r, err := openFile(t.Context(), path)
-	if err != nil {
+// A value whose file was deleted is missing, as in the other stores, and its old version never returns.
+func TestDeletedFileCountsAsMissing(t *testing.T) {
+	dir := t.TempDir()
+	m, path := mustOpenMirror(t, fileURL(dir, "orders")), filepath.Join(dir, "orders.partaaaa")
+	if err := m.Swap(t.Context(), "partaaaa", "", []byte("old")); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Remove(path); err != nil {
+	_, old, err := m.Load(t.Context(), "partaaaa")
+	if err := errors.Join(err, os.Remove(path)); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := r.Load(t.Context()); err == nil || !strings.Contains(err.Error(), "restart the node") {
-		t.Errorf("got %v, want the advice to restart", err)
+	if value, version, err := m.Load(t.Context(), "partaaaa"); value != nil || version != "" || err != nil {
+		t.Errorf("Load returns %q, the version %q and %v, want nothing", value, version, err)
 	}
-	if _, err := openFile(t.Context(), path); err != nil {
-		t.Error(err)
+	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("Load has created the file: %v", err)
+	}
+	if err := m.Swap(t.Context(), "partaaaa", "", []byte("new")); err != nil {
+		t.Fatal(err)
+	}
+	late := m.Swap(t.Context(), "partaaaa", old, []byte("late"))
+	if value, _, err := m.Load(t.Context(), "partaaaa"); late == nil || string(value) != "new" {
+		t.Errorf("a write of the deleted version returns %v, and leaves %q (%v)", late, value, err)
 	}
 }

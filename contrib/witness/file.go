@@ -2,17 +2,20 @@ package witness
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
-	"strconv"
 	"time"
 
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
+
+	"github.com/chubbygo/chubby/contrib/witness/internal/values"
 )
 
-// fileRegister is a register for trials with both nodes on one machine. It is a bolt database,
+// fileRegister is a register for trials with all nodes on one machine. It is a bolt database,
 // because bolt locks and syncs its file on every system.
 //
 // File locks may not work on a network file system. So the file records the machine that created
@@ -26,26 +29,14 @@ var (
 	valueKey   = []byte("value")
 )
 
-func openFile(ctx context.Context, path string) (Register, error) {
+func openFile(path string) (Register, error) {
 	host, err := os.Hostname()
-	if err != nil {
-		return nil, err
-	}
-	f := &fileRegister{path, host}
-	err = f.withDatabase(ctx, func(db *bbolt.DB) error {
-		return db.Update(func(tx *bbolt.Tx) error {
-			b, err := tx.CreateBucketIfNotExists(bucketName)
-			if err != nil || b.Get(hostKey) != nil {
-				return err
-			}
-			return b.Put(hostKey, []byte(host))
-		})
-	})
-	if err != nil {
-		return nil, err
-	}
-	_, _, err = f.Load(ctx)
-	return f, err
+	return asRegister(&fileRegister{path, host}, err)
+}
+
+// create makes the file, without a value, unless it exists.
+func (f *fileRegister) create() error {
+	return f.update(context.Background(), func(*bbolt.Bucket) error { return nil })
 }
 
 func (f *fileRegister) String() string { return "file://" + f.path }
@@ -72,49 +63,59 @@ func (f *fileRegister) withDatabase(ctx context.Context, work func(*bbolt.DB) er
 	}
 }
 
-// openBucket returns the register's bucket. It fails if the file was created on another machine.
-func (f *fileRegister) openBucket(tx *bbolt.Tx) (*bbolt.Bucket, error) {
-	b := tx.Bucket(bucketName)
-	if b == nil {
-		return nil, fmt.Errorf("%v is no register; name another file, or restart the node if the file was deleted", f)
-	}
-	if host := string(b.Get(hostKey)); host != f.host {
-		return nil, fmt.Errorf("%v was made on the machine %q; "+
+// checkHost fails if the file was created on another machine.
+func (f *fileRegister) checkHost(b *bbolt.Bucket) error {
+	if host := b.Get(hostKey); host != nil && string(host) != f.host {
+		return fmt.Errorf("%v was made on the machine %q; "+
 			"a file is only for trials on one machine, so use s3 or kubernetes", f, host)
 	}
-	return b, nil
+	return nil
 }
 
-// Load returns the value. Its version is a number that grows with each write.
+// update calls work in a transaction that writes. It creates the file if that is missing.
+func (f *fileRegister) update(ctx context.Context, work func(*bbolt.Bucket) error) error {
+	return f.withDatabase(ctx, func(db *bbolt.DB) error {
+		return db.Update(func(tx *bbolt.Tx) error {
+			b, err := tx.CreateBucketIfNotExists(bucketName)
+			if err != nil {
+				return err
+			}
+			if err := f.checkHost(b); err != nil {
+				return err
+			}
+			return errors.Join(b.Put(hostKey, []byte(f.host)), work(b))
+		})
+	})
+}
+
+// Load returns the value. It creates no file, because a cell also reads pieces that it never writes.
 func (f *fileRegister) Load(ctx context.Context) (value []byte, version string, err error) {
+	if _, err := os.Stat(f.path); errors.Is(err, fs.ErrNotExist) {
+		return nil, "", ctx.Err()
+	}
 	err = f.withDatabase(ctx, func(db *bbolt.DB) error {
 		return db.View(func(tx *bbolt.Tx) error {
-			b, err := f.openBucket(tx)
-			if err == nil {
-				value, version = append(value, b.Get(valueKey)...), string(b.Get(versionKey))
+			b := tx.Bucket(bucketName)
+			if b == nil {
+				return nil
 			}
-			return err
+			value, version = append(value, b.Get(valueKey)...), string(b.Get(versionKey))
+			return f.checkHost(b)
 		})
 	})
 	return value, version, err
 }
 
-// Swap replaces the value if it still has this version.
+// Swap replaces the value if it still has this version. Versions are random, so that none returns
+// after the file was deleted.
 func (f *fileRegister) Swap(ctx context.Context, version string, value []byte) error {
-	return f.withDatabase(ctx, func(db *bbolt.DB) error {
-		return db.Update(func(tx *bbolt.Tx) error {
-			b, err := f.openBucket(tx)
-			if err != nil {
-				return err
-			}
-			if string(b.Get(versionKey)) != version {
-				return fmt.Errorf("%v: somebody else has written", f)
-			}
-			n, err := b.NextSequence()
-			if err != nil {
-				return err
-			}
-			return errors.Join(b.Put(versionKey, strconv.AppendUint(nil, n, 10)), b.Put(valueKey, value))
-		})
+	if err := values.CheckSize(value); err != nil {
+		return fmt.Errorf("write %v: %w", f, err)
+	}
+	return f.update(ctx, func(b *bbolt.Bucket) error {
+		if string(b.Get(versionKey)) != version {
+			return fmt.Errorf("%v: somebody else has written", f)
+		}
+		return errors.Join(b.Put(versionKey, []byte(rand.Text())), b.Put(valueKey, value))
 	})
 }

@@ -16,9 +16,10 @@ await() { # repeats a command until it succeeds
 	tail -n 20 "$dir"/*.log
 	return 1
 }
-check() { # takes the URL of a witness, and that of a mirror if it differs
-	"$dir/witness.test" -test.v -test.run 'TestReal(Store|Mirror)PassesConformance$' -store "$1" -mirror "${2:-$1}" ||
-		{ tail -n 20 "$dir"/*.log; return 1; }
+run() { "$dir/witness.test" -test.v -test.run "$@" || { tail -n 20 "$dir"/*.log; return 1; }; }
+longest=$(printf 'a%.0s' {1..244}) # the longest name of a mirror
+check() { # takes the URL of a witness, that of a place for mirrors, and the settings of both
+	run 'TestReal(Store|Mirror)PassesConformance$|TestLargeCell' -store "$1?$3" -mirror "$2/$longest?$3" -cell "$2/large?$3"
 }
 go test -c -o "$dir/witness.test" ./contrib/witness
 export AWS_ACCESS_KEY_ID=chubby AWS_SECRET_ACCESS_KEY=chubby-test
@@ -27,17 +28,24 @@ minio() {
 	mkdir -p "$dir/minio/cells" # a directory is a bucket
 	MINIO_BROWSER=off MINIO_ROOT_USER=chubby MINIO_ROOT_PASSWORD=chubby-test start minio server --address 127.0.0.1:$port "$dir/minio"
 	await curl -fs http://127.0.0.1:$port/minio/health/cluster
-	check "s3://cells/orders?endpoint=http://127.0.0.1:$port"
+	check s3://cells/orders s3://cells "endpoint=http://127.0.0.1:$port"
 }
 
 seaweedfs() {
 	mkdir "$dir/weed"
-	echo '{"identities": [{"name": "chubby", "credentials": [{"accessKey": "chubby", "secretKey": "chubby-test"}], "actions": ["Admin"]}]}' >"$dir/s3.json"
+	cat >"$dir/s3.json" <<-END
+		{"identities": [
+		{"name": "chubby", "credentials": [{"accessKey": "chubby", "secretKey": "chubby-test"}], "actions": ["Admin"]},
+		{"name": "narrow", "credentials": [{"accessKey": "narrow", "secretKey": "chubby-test"}],
+		"actions": [$(printf '"%s*", ' {Read,Write}:cells/orders.{head,copy,changes}) "List:cells"]}]}
+	END
 	start weed server -dir "$dir/weed" -ip 127.0.0.1 -ip.bind 127.0.0.1 -master.port $port -volume.port $((port + 1)) -filer.port $((port + 2)) \
 		-s3 -s3.port $((port + 3)) -s3.config "$dir/s3.json"
 	await sh -c "echo s3.bucket.create -name cells | timeout 5 weed shell -master 127.0.0.1:$port | grep created"
 	await curl -s http://127.0.0.1:$((port + 3))
-	check "s3://cells/orders?endpoint=http://127.0.0.1:$((port + 3))"
+	local settings="endpoint=http://127.0.0.1:$((port + 3))"
+	check s3://cells/orders s3://cells "$settings"
+	AWS_ACCESS_KEY_ID=narrow run TestRefusedPieces -narrow "s3://cells/orders?$settings"
 }
 
 kubernetes() {
@@ -55,18 +63,30 @@ kubernetes() {
 	await api /readyz
 	await api /api/v1/namespaces/default
 	# The rights are those that the documentation of kubewitness names, and no others.
-	api /apis/rbac.authorization.k8s.io/v1/namespaces/default/roles --data-binary @- >/dev/null <<-END
-		metadata: {name: witness}
-		rules:
-		$(sed -n 's|^//	\(- {apiGroups\)|\1|p' contrib/witness/kubewitness/kubewitness.go)
-	END
-	api /apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings --data-binary @- >/dev/null <<-END
-		metadata: {name: witness}
-		roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: witness}
-		subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: pod}]
-	END
+	rules() { sed -n 's|^//	\(- {apiGroups\)|\1|p' contrib/witness/kubewitness/kubewitness.go | grep "$@"; }
+	allow() { # takes a namespace, and the rules for it
+		api /api/v1/namespaces --data-binary "metadata: {name: $1}" >/dev/null
+		api "/apis/rbac.authorization.k8s.io/v1/namespaces/$1/roles" --data-binary @- >/dev/null <<-END
+			metadata: {name: cell}
+			rules:
+			$2
+		END
+		api "/apis/rbac.authorization.k8s.io/v1/namespaces/$1/rolebindings" --data-binary @- >/dev/null <<-END
+			metadata: {name: cell}
+			roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: cell}
+			subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: pod}]
+		END
+	}
+	allow shared "$(rules -v 'update, create')"
+	allow own "$(rules 'update, create')"
+	allow prepared "$(rules resourceNames)"
+	for name in orders-witness orders.{head,copy,changes}; do # empty ConfigMaps, in place of the right to create them
+		api /api/v1/namespaces/prepared/configmaps --data-binary "metadata: {name: $name}" >/dev/null
+	done
 	local settings="server=$server&token-file=$dir/token&ca-file=$dir/certs/apiserver.crt"
-	check "kubernetes://default/orders-witness?$settings" "kubernetes://default/orders?$settings"
+	check kubernetes://shared/orders-witness kubernetes://own "$settings"
+	run TestRefusedPieces -narrow "kubernetes://shared/orders?$settings"
+	run 'TestRealStore|TestRefusedPieces' -store "kubernetes://prepared/orders-witness?$settings" -narrow "kubernetes://prepared/orders?$settings"
 }
 
 for store in "${@:-minio}"; do port=$((port + 10)); "$store"; done

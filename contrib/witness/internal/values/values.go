@@ -26,7 +26,8 @@ func Name(mirror, value string) (string, error) {
 }
 
 // CheckMirrorName refuses the name of a value as the name of a mirror. Somebody who copies that name
-// from a listing of the store would otherwise get an empty cell beside the saved keys.
+// from a listing of the store would otherwise get an empty cell beside the saved keys. The
+// suffixes of pieces are allowed, because ordinary names such as orders.partners have that form too.
 func CheckMirrorName(mirror string) error {
 	for _, suffix := range []string{".head", ".copy", ".changes"} {
 		if strings.HasSuffix(mirror, suffix) {

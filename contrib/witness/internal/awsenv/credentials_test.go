@@ -1,4 +1,4 @@
-package s3witness
+package awsenv
 
 import (
 	"fmt"
@@ -62,11 +62,11 @@ func TestCredentialProcessIsFoundInAWSConfig(t *testing.T) {
 		}
 	}
 	useConfig(t, "[\x00d\x00")
-	if _, err := defaultCredentials(); err == nil || !strings.Contains(err.Error(), "UTF-8") {
+	if _, err := DefaultCredentials(); err == nil || !strings.Contains(err.Error(), "UTF-8") {
 		t.Errorf("a file in UTF-16 without a byte-order mark: %v", err)
 	}
 	useConfig(t, "")
-	if _, err := defaultCredentials(); err == nil || !strings.Contains(err.Error(), "credential_process") {
+	if _, err := DefaultCredentials(); err == nil || !strings.Contains(err.Error(), "credential_process") {
 		t.Errorf("no credentials at all: %v", err)
 	}
 }
@@ -93,7 +93,7 @@ func TestCredentialsAreCachedAndRefreshed(t *testing.T) {
 			t.Fatalf("%v, want %q", err, want)
 		}
 	}
-	get, err := defaultCredentials()
+	get, err := DefaultCredentials()
 	if err != nil {
 		t.Fatal(err)
 	}

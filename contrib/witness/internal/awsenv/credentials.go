@@ -1,4 +1,5 @@
-package s3witness
+// Package awsenv finds the credentials for S3 in the environment, and in the files of AWS.
+package awsenv
 
 import (
 	"cmp"
@@ -20,12 +21,12 @@ import (
 	"github.com/chubbygo/chubby/internal/config/textfile"
 )
 
-// credentialsFunc is the type of Options.Credentials.
+// credentialsFunc is the type of s3witness.Options.Credentials.
 type credentialsFunc = func(context.Context) (id, secret, token string, err error)
 
-// defaultCredentials returns a function that takes the credentials from the environment, or else
+// DefaultCredentials returns a function that takes the credentials from the environment, or else
 // from the profile's credential_process. It does not run the process yet.
-func defaultCredentials() (credentialsFunc, error) {
+func DefaultCredentials() (credentialsFunc, error) {
 	_, _, _, missing := credentialsFromEnv(context.Background())
 	if missing == nil {
 		return credentialsFromEnv, nil
