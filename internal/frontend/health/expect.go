@@ -11,6 +11,9 @@ import (
 // expectedReplicas returns the members' Options.Expect, or 0 if no member has the option. While a
 // rolling update changes Expect, the smallest value counts, so that scaling down is not a failure.
 func (s *survey) expectedReplicas() (expected int) {
+	if slices.ContainsFunc(s.nodes, lacksJoin) { // Such replicas may have any number.
+		return 0
+	}
 	for _, n := range s.nodes {
 		if e, err := strconv.Atoi(n.Settings["Expect"]); err == nil && e > 0 && (expected == 0 || e < expected) {
 			expected = e
