@@ -2,6 +2,7 @@ package mixed
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/chubbygo/chubby/internal/state/level"
@@ -101,4 +102,26 @@ func (c *cell) awaitNoLeader() {
 		}
 		return nil
 	})
+}
+
+// After a crash of all replicas halfway through an update, both releases bootstrap one empty cell, and agree
+// on its state, whichever release writes the bootstrap list.
+func TestEmptyBootstrapHalfway(t *testing.T) {
+	c := newCell(t, memory)
+	// The replica with the smallest ID writes the list.
+	for _, releases := range [][]release{{last, next, next}, {next, last, next}} {
+		c.stopLoad()
+		c.kill(c.ids()...)
+		gone := slices.Clone(c.started)
+		c.mayBeLost = func(r Record) bool {
+			return slices.ContainsFunc(gone, func(p *process) bool { return p.name == r.Process })
+		}
+		for i, id := range c.ids() {
+			c.startIdle(id, releases[i])
+		}
+		c.awaitNewEpoch()
+		c.startLoad()
+		c.verify(fmt.Sprint("a new cell runs the releases ", releases))
+	}
+	c.awaitAgreement()
 }
