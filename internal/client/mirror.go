@@ -47,15 +47,21 @@ func (r *Backend) awaitMirror(ctx context.Context) error {
 	}
 }
 
-// followMirror searches the mirror while no member works.
+// followMirror searches the mirror while no member works. Otherwise it asks a small cell for new members, because
+// each cell begins with one voter, and the store may be down when that voter fails.
 func (r *Backend) followMirror() {
+	const enoughLinks = 3 // Then the Client hears of other members when one fails; see shouldDiscover.
+	listPause, listAt := pace.Backoff{Min: mirrorPause, Max: 20 * time.Second}, time.Now()
 	for sleep(r.ctx, pace.Jitter(mirrorPause), nil) {
 		r.mu.Lock()
-		works := r.hasWorkingHome()
+		works, home, links := r.hasWorkingHome(), r.mu.home, len(r.mu.links)
 		r.mu.Unlock()
 		var err error
 		if !works {
-			err = r.searchMirror(r.ctx)
+			listPause.Reset()
+			listAt, err = time.Now(), r.searchMirror(r.ctx)
+		} else if links < enoughLinks && time.Now().After(listAt) && r.startDiscovery(home) {
+			listAt = time.Now().Add(listPause.Next())
 		}
 		r.mu.Lock()
 		r.mu.mirrorErr = err

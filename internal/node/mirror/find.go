@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/chubbygo/chubby/internal/base/fault"
@@ -22,7 +21,7 @@ const FindTime = renewInterval + 2*retryInterval
 // callers which share it need not each wait for a renewal. It is safe for concurrent use.
 type Finder struct {
 	Store
-	seen atomic.Pointer[sight]
+	sight sight
 }
 
 // FinderOf returns s if it is a Finder, and otherwise a new Finder for s.
@@ -48,11 +47,10 @@ func (f *Finder) Find(ctx context.Context, cell string) (id string, addrs []stri
 			}
 			return "", nil, failure
 		}
-		seen := f.seen.Load().next(h, time.Now())
-		f.seen.Store(seen)
+		f.sight.note(h)
 		// A follower renews the head for a Raft leader that has been silent.
-		mayLive := h.Phase == running && len(h.Voters) > 0 && time.Since(seen.since) < silence+FindTime
-		if mayLive && seen.renewer == h.CellID {
+		mayLive := h.Phase == running && len(h.Voters) > 0 && f.sight.age(h) < silence+FindTime
+		if mayLive && f.sight.showsRenewal(h) {
 			return h.CellID, h.Voters, nil
 		}
 		addrs, err = h.Voters, h.unrenewedError()
