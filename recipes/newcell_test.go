@@ -16,7 +16,10 @@ import (
 func withReplicas(t *testing.T, f func(t *testing.T, cell *chubbytest.Cell)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		cell := chubbytest.NewCell(t, 3, func(o *chubby.Options) { o.Expect = 3 })
+		cell := chubbytest.NewCell(t, 3, func(o *chubby.Options) {
+			o.Expect = 3
+			o.Hooks.RevisionsFromZero.Store(true)
+		})
 		waitReady(t, cell)
 		f(t, cell)
 	})
