@@ -194,6 +194,25 @@ func TestFailuresThatCostNoKeysArePrompt(t *testing.T) {
 	}
 }
 
+// A replica that runs the cell alone holds its error back if the others have closed after the same error.
+func TestLastReplicaAwaitsThoseThatFailed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cell := startKeyHolders(t, 3, 3)
+		for _, i := range []int{1, 2} {
+			failLeader(t.Context(), t, cell.Node(i), "/leader")
+			cell.Stop(i)
+		}
+		time.AfterFunc(20*time.Second, func() { cell.Restart(1) })
+		if held := failLeader(t.Context(), t, cell.Node(0), "/leader"); held > 30*time.Second {
+			t.Errorf("the error came after %v, long after another replica had the keys", held)
+		}
+		if e, err := cell.Node(1).FastGet(within(t, time.Millisecond), "/kept"); string(e.Data) != "yes" {
+			t.Errorf("the heir has %q, %v", e.Data, err)
+		}
+	})
+}
+
 // A replica that runs the cell alone gets its error at once, although Close has ended the RunLeader of the others.
 func TestLoneReplicaFailsPromptly(t *testing.T) {
 	t.Parallel()
