@@ -26,11 +26,16 @@ func largeKeys() iter.Seq2[string, []byte] {
 	}
 }
 
-func writeLargeKeys(ctx context.Context, client *chubby.Client) error {
+// writeLargeKeys skips the paths in written and adds to them, so that a retry on a busy machine gets further.
+func writeLargeKeys(ctx context.Context, client *chubby.Client, written map[string]bool) error {
 	for path, data := range largeKeys() {
+		if written[path] {
+			continue
+		}
 		if _, err := client.Set(ctx, path, data); err != nil {
 			return err
 		}
+		written[path] = true
 	}
 	return nil
 }

@@ -38,7 +38,7 @@ func run(name, ledgerFile string, once bool) error {
 		return err
 	}
 	defer ledger.Close()
-	s := &service{load: load{name: name, ledger: ledger, stepDown: make(chan struct{})}}
+	s := &service{load: load{name: name, ledger: ledger, stepDown: make(chan struct{})}, filled: make(map[string]bool)}
 	if once {
 		token, err := fence.Parse(os.Getenv("CHUBBY_SEQUENCER"))
 		if err == nil {
@@ -70,7 +70,8 @@ func run(name, ledgerFile string, once bool) error {
 // service is a load on a node or on a remote client.
 type service struct {
 	load
-	node *chubby.Node // nil in a remote client
+	node   *chubby.Node    // nil in a remote client
+	filled map[string]bool // the large keys that this process has written
 }
 
 func (s *service) connect() error {
@@ -127,7 +128,7 @@ func (s *service) serve(request mixed.Request, response *mixed.Response) error {
 		}
 		return err
 	case mixed.Fill:
-		return writeLargeKeys(ctx, s.client)
+		return writeLargeKeys(ctx, s.client, s.filled)
 	case mixed.Compare:
 		return compareLargeKeys(ctx, s.client)
 	case mixed.Status:
