@@ -18,7 +18,7 @@ import (
 )
 
 // What ChubbyGo got wrong, one test for each defect that no other test is about already. The list,
-// with the numbers that stand in the names, is in docs/internals/chubbygo.md.
+// with the numbers that stand in the names, is in internal/test/manual/chubbygo.md.
 
 // append1 appends to a file, whoever else does: the way of those who need what ChubbyGo's Append
 // promised.

@@ -81,11 +81,11 @@ func TestNamedTestsExist(t *testing.T) {
 	}
 }
 
-// docs/internals/chubbygo.md says what became of each feature and each defect: shown by tests that are there, or a sentence.
+// chubbygo.md says what became of each feature and each defect: shown by tests that are there, or a sentence.
 func TestLedgerIsWhole(t *testing.T) {
 	there := declaredTests(t)
 	rows := make(map[string][]string)
-	for _, line := range strings.Split(readDoc(t, "docs/internals/chubbygo.md"), "\n") {
+	for _, line := range strings.Split(readDoc(t, "internal/test/manual/chubbygo.md"), "\n") {
 		cells := strings.Split(strings.TrimSuffix(strings.TrimPrefix(line, "|"), "|"), "|")
 		if name := strings.TrimSpace(cells[0]); regexp.MustCompile(`^[LD]\d+$`).MatchString(name) {
 			if rows[name] != nil {
@@ -146,7 +146,7 @@ func pages(t *testing.T) []string {
 		t.Fatal(err)
 	}
 	return append(append(docs, internals...), "README.md", ".github/CONTRIBUTING.md", ".github/SECURITY.md",
-		"CHANGELOG.md", "bench/README.md", "examples/README.md", "internal/test/robust/sim/README.md",
+		"CHANGELOG.md", "bench/README.md", "examples/README.md", "internal/test/robust/sim/README.md", "internal/test/manual/chubbygo.md",
 		"contrib/README.md", "contrib/gorm/README.md", "contrib/pgx/README.md", "contrib/mongo/README.md", "contrib/redis/README.md")
 }
 
@@ -215,6 +215,7 @@ func TestPagesCompile(t *testing.T) {
 		config.Check(name, fset, []*ast.File{file}, nil)
 	}
 
+	driver := regexp.MustCompile(`(?m)^\t_ ".*"$`) // This module requires no SQL driver.
 	blocks := goBlocks(t)
 	if len(blocks["README.md"]) == 0 {
 		t.Errorf("README.md has %d Go blocks; has its form changed?", len(blocks["README.md"]))
@@ -233,7 +234,7 @@ func TestPagesCompile(t *testing.T) {
 				t.Errorf("%s:%d: gofmt has it as\n%s", b.file, b.line, formatted)
 			}
 			if b.program() {
-				check(page, b.source())
+				check(page, driver.ReplaceAllString(b.source(), ""))
 			} else if _, err := parser.ParseFile(token.NewFileSet(), page, "package page\n"+b.text, 0); err == nil {
 				declared.WriteString(b.source())
 			} else {
