@@ -30,7 +30,7 @@ type clientMachine struct {
 func (f *fleet) newClientMachine(id, host string, dialTime time.Duration) *clientMachine {
 	return &clientMachine{
 		link:     &link{fleet: f, replica: &replica{id: id, host: host}, host: f.net.Host(host)},
-		Clock:    clock.Time(),
+		Clock:    f.newClock(),
 		dialTime: dialTime,
 	}
 }

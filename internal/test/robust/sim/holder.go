@@ -2,7 +2,6 @@ package sim
 
 import (
 	"context"
-	"log/slog"
 	"time"
 
 	"github.com/chubbygo/chubby"
@@ -31,15 +30,9 @@ func (f *fleet) checkRemoteHolder() {
 	defer cancel()
 	lease := pick(f.clientRNG, defaultLease/2, defaultLease)
 	m := f.newClientMachine("holder", holderHost, upTo(f.clientRNG, lease/8))
-	c, err := chubby.Dial(ctx, chubby.DialOptions{
-		Addrs:        []string{serviceName + port},
-		Cell:         "test",
-		Secret:       f.secret(),
-		Insecure:     !f.config.secret,
-		SessionLease: lease,
-		Logger:       slog.New(timelineHandler{f, "holder"}),
-		Network:      m,
-	})
+	o := f.dialOptions(m)
+	o.SessionLease = lease
+	c, err := chubby.Dial(ctx, o)
 	if err != nil {
 		f.fatalf("%v", err)
 	}

@@ -25,7 +25,7 @@ type ledger struct {
 	mu          sync.Mutex
 	lossAllowed bool // the cell may lose its contents, and nodes may stop
 	era         int  // grows with each change of lossAllowed; only calls within one era are checked
-	split       bool // the witness's store was rolled back, so two nodes may lead
+	split       bool // a store has lost writes or is cut off, so two nodes may lead
 	writes      int
 	acked       []write
 	revision    uint64 // the newest acknowledged revision of ledgerHot
@@ -78,7 +78,7 @@ func (l *ledger) runIfChecked(era int, f func()) {
 func (l *ledger) writeOnce(ctx context.Context, p *process) error {
 	l.mu.Lock()
 	l.writes++
-	number, era, newest := l.writes, l.era, l.revision
+	number, era := l.writes, l.era
 	l.mu.Unlock()
 	if number%2 == 0 {
 		path := fmt.Sprint(ledgerDir, "/", number)
@@ -89,20 +89,27 @@ func (l *ledger) writeOnce(ctx context.Context, p *process) error {
 		return err
 	}
 	for range 2 { // a node caches what it reads twice
-		e, err := p.node.Get(ctx, ledgerHot)
-		if (err == nil || errors.Is(err, chubby.ErrNotFound)) && e.Stat.Revision < newest {
-			l.runIfChecked(era, func() {
-				l.errorf("%s reads revision %d after %d was acknowledged", p.id, e.Stat.Revision, newest)
-				l.revision = 0 // report it only once
-			})
-			break
-		}
+		l.readHot(ctx, p.id, p.node.Client)
 	}
 	s, err := p.node.Set(ctx, ledgerHot, nil)
 	if err == nil {
 		l.runIfChecked(era, func() { l.revision = max(l.revision, s.Revision) })
 	}
 	return err
+}
+
+// readHot fails the test if a read of ledgerHot is older than an acknowledged write.
+func (l *ledger) readHot(ctx context.Context, id string, c *chubby.Client) {
+	l.mu.Lock()
+	era, newest := l.era, l.revision
+	l.mu.Unlock()
+	e, err := c.Get(ctx, ledgerHot)
+	if (err == nil || errors.Is(err, chubby.ErrNotFound)) && e.Stat.Revision < newest {
+		l.runIfChecked(era, func() {
+			l.errorf("%s reads revision %d after %d was acknowledged", id, e.Stat.Revision, newest)
+			l.revision = 0 // report it only once
+		})
+	}
 }
 
 // checkWrites returns an error if a node lacks an acknowledged write, or cannot tell.
@@ -156,10 +163,22 @@ func (l *ledger) isDataLossAllowed() bool {
 	return l.lossAllowed
 }
 
-// allowTwoLeaders allows data loss, and also two leaders of the service, for the rest of the run.
+// allowTwoLeaders allows data loss, and also two leaders of the service, until forbidTwoLeaders.
 func (l *ledger) allowTwoLeaders() {
 	l.allowDataLoss()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.split = true
+}
+
+func (l *ledger) forbidTwoLeaders() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.split = false
+}
+
+func (l *ledger) allowsTwoLeaders() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.split
 }
