@@ -46,6 +46,8 @@ func makePieces(t *testing.T) {
 	if err := g.Node(0).Delete(t.Context(), "/tenant/26"); err != nil {
 		t.Fatal(err)
 	}
+	g.set("in a draft")
+	time.Sleep(8 * time.Second)
 	g.set("beside the list")
 	time.Sleep(8 * time.Second)
 	for name, value := range link.Store.Values() {
