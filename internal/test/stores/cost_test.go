@@ -15,8 +15,8 @@ import (
 	redisfence "github.com/chubbygo/chubby/contrib/redis"
 )
 
-// BenchmarkRedisEval measures one caller, because the calls of a Guard take turns. A busy machine changes the
-// median less than the mean.
+// BenchmarkRedisEval measures one caller, because the calls of a Guard take turns. The caller alternates with a plain
+// RPUSH, and reports the fifth percentile of each, which a busy machine changes far less than the mean or the median.
 func BenchmarkRedisEval(b *testing.B) {
 	for _, c := range []struct {
 		replicas  int
@@ -33,15 +33,23 @@ func BenchmarkRedisEval(b *testing.B) {
 			}
 			awaitStreaming(b, primary, c.replicas)
 			guard := redisfence.New("", "/jobs", "fence")
-			var times []time.Duration
-			for b.Loop() {
+			times := make(map[string][]time.Duration)
+			measure := func(name string, call func() error) {
 				began := time.Now()
-				_, err := guard.Eval(b.Context(), primary, grant(epoch, 1), push, []string{"jobs"}, "job")
-				must(b, err)
-				times = append(times, time.Since(began))
+				must(b, call())
+				times[name] = append(times[name], time.Since(began))
 			}
-			slices.Sort(times)
-			b.ReportMetric(float64(times[len(times)/2]), "median-ns/op")
+			for b.Loop() {
+				measure("plain", func() error { return primary.RPush(b.Context(), "jobs", "job").Err() })
+				measure("fenced", func() error {
+					_, err := guard.Eval(b.Context(), primary, grant(epoch, 1), push, []string{"jobs"}, "job")
+					return err
+				})
+			}
+			for name, all := range times {
+				slices.Sort(all)
+				b.ReportMetric(float64(all[len(all)/20]), name+"-p5-ns")
+			}
 		})
 	}
 }
