@@ -24,7 +24,7 @@ import (
 
 const (
 	manualPage  = "../../../docs/sql.md"
-	witnessPage = "../../../docs/witness.md"
+	witnessPage = "../../../contrib/witness/sqlwitness/sqlwitness.go"
 	manualIdle  = 10 * time.Second
 )
 
