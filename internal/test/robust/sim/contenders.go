@@ -87,11 +87,10 @@ func (f *fleet) changeTerms() {
 	c.terms, c.longest = terms, lockTerms{max(c.longest.lease, terms.lease), max(c.longest.delay, terms.delay)}
 }
 
-// longestPromise returns how long a lock may have been promised beyond the last renewal of its session.
-func (c *contenders) longestPromise() time.Duration {
+func (c *contenders) longestTerms() lockTerms {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.longest.lease + c.longest.delay
+	return c.longest
 }
 
 // excuse allows the next cell to ignore the present and future grants that excuses selects. nil ends that for future grants.

@@ -57,7 +57,22 @@ func (f *fleet) takeoverTime() time.Duration {
 	if !f.config.noJoin {
 		return 0
 	}
-	return (f.mirror.longestTerm + f.mirror.contenders.longestPromise()) * 17 / 16
+	longest := f.mirror.contenders.longestTerms()
+	// A new cell waits for the holders that it has inherited, and that wait is a lock-delay. The Raft leader notices
+	// its end within 10 s, and the head then counts it down.
+	if inherited := longest.lease*9/8 + longest.delay; time.Since(f.mirror.replacedAt) < 2*inherited+10*time.Second+renewalTime {
+		longest.delay = inherited
+	}
+	return (f.mirror.longestTerm + longest.lease + longest.delay) * 17 / 16
+}
+
+// noteEpoch records whether a whole cell has replaced the previous one.
+func (f *fleet) noteEpoch() {
+	m, epoch := f.mirror, f.leaderStatus().Epoch
+	if m.epoch != 0 && m.epoch != epoch {
+		m.replacedAt = time.Now()
+	}
+	m.epoch = epoch
 }
 
 // healTime returns how long the cell may take to heal.

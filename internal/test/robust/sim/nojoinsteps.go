@@ -137,6 +137,7 @@ func (f *fleet) restoreMirror() backup {
 	f.logf("the store goes back to %s", b.values["head"])
 	f.mirror.store.Restore(b.values)
 	f.mirror.longestTerm = max(f.mirror.longestTerm, defaultGrace) // A lost head counts as one with the default options.
+	f.mirror.replacedAt = time.Now()                               // The backup may be of a new cell.
 	return b
 }
 
@@ -253,5 +254,6 @@ func (f *fleet) raiseStorm() {
 		f.sleep(pick(f.rng, 100*time.Millisecond, 3*time.Second, 10*time.Second, 10*time.Second, f.takeoverTime()*3/2))
 	}
 	f.repairAll()
+	f.mirror.replacedAt = time.Now()
 	f.awaitService(f.takeoverTime()+hangTime+headStart+resumeTime, "after the storm", f.replicas())
 }
