@@ -194,6 +194,33 @@ func TestFailuresThatCostNoKeysArePrompt(t *testing.T) {
 	}
 }
 
+// Replicas that stop one after another by closing their sessions have not failed, so the last one does not wait either.
+func TestClosedSessionIsNoFailure(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cell := startKeyHolders(t, 3, 3)
+		for i := range 3 {
+			s, err := cell.Node(i).NewSession(t.Context(), chubby.SessionOptions{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			var closer sync.WaitGroup
+			var closed time.Time
+			err = s.RunLeader(t.Context(), "/leader", nil, func(ctx context.Context, _ *chubby.Leadership) error {
+				closed = time.Now()
+				closer.Go(func() { _ = s.Close(t.Context()) })
+				<-ctx.Done()
+				return ctx.Err()
+			})
+			if held := time.Since(closed); !errors.Is(err, chubby.ErrClosed) || held > time.Second {
+				t.Errorf("replica %d got %v after %v, want ErrClosed at once", i, err, held)
+			}
+			closer.Wait()
+			cell.Stop(i)
+		}
+	})
+}
+
 // A replica that runs the cell alone holds its error back if the others have closed after the same error.
 func TestLastReplicaAwaitsThoseThatFailed(t *testing.T) {
 	t.Parallel()
