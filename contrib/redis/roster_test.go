@@ -77,3 +77,19 @@ func TestRosterKeepsFormat(t *testing.T) {
 		t.Errorf("got %s, want %s", got, stored)
 	}
 }
+
+// Whatever INFO and the roster's key contain, a replica that has each write is on the roster.
+func FuzzUpdateRoster(f *testing.F) {
+	f.Add(sampleInfo, `{"Server":"abc","Replicas":{"unseen":1},"Departures":1,"Time":1,"Offsets":[100,200]}`)
+	f.Add(sampleInfo, `{"Replicas":null,"Offsets":"text"}`)
+	f.Fuzz(func(t *testing.T, info, stored string) {
+		v := parseView([]any{info, stored})
+		clear(rosters.byServer)
+		r := updateRoster(v, nil)
+		for address, offset := range v.replicas {
+			if since, isListed := r.Replicas[address]; offset >= r.Offsets[0] && address != anyone && (!isListed || since != 0) {
+				t.Errorf("%+v lacks the replica %q", r, address)
+			}
+		}
+	})
+}
