@@ -42,8 +42,9 @@ package mirror
 // So after any failover, the copy alone is a whole, older state. The exception is the first copy of a mirror, before
 // which nothing was saved.
 //
-// The changes get less: a failover just before their swap can lose a new piece, and one just before a draft is overwritten
-// can bring back changes that list it. The saver repairs both in its next turn. If all replicas crash before that, the next
+// The changes get less: a failover just before their swap can lose a new piece, or the copy that they name, and one just
+// before a draft is overwritten can bring back changes that list it. The saver repairs that in its next turn. But if it has
+// only emptied the draft, and no key changes, the repair can take checkInterval. If all replicas crash before it, the next
 // cell waits until an operator accepts the older keys of the copy. Touches would close these gaps too, but drafts and
 // changes are most of what a mirror writes, and would cost twice as much.
 //
