@@ -9,9 +9,9 @@ package mirror
 //  12. Only a write of the changes or the copy saves. It has the whole list, so steps 1 to 4 hold as long as each listed
 //     piece stays as it was written. The list names the nonce of each piece. So a piece that is lost or damaged gives no
 //     state, and never a wrong one.
-//  13. A piece is labelled with the version of the changes. Only its writer lists it first, and only in the write that
-//     replaces this version, or, if that version is a seal, in the next copy. A replica overwrites a piece only if, after
-//     reading it, it finds the changes as it knew them, with another version than the label, and the name in neither
+//  13. A piece is labelled with the nonce of the changes. Only its writer lists it first, and only in the write that
+//     replaces these changes, or, if they are a seal, in the next copy. A replica overwrites a piece only if, after
+//     reading it, it finds the changes as it knew them, with another nonce than the label, and the name in neither
 //     list. So no later write can list that piece. A late write of a piece has to find the same dead piece, or fails.
 //  14. A replica that continues another's list must know the keys that differ from it (resume.go). A key that has kept
 //     its value since before the saved state has that value in it. A key that has come and gone meanwhile is in a newer
@@ -38,11 +38,14 @@ package mirror
 //     changes, as in step 13. So the swap succeeds only in a store whose lists have already dropped that piece.
 //  19. A touched copy without its seal shows that the store has lost a write. Step 3 then no longer holds back a late
 //     copy. So the replica touches the copy again before it does anything else, and that late write fails.
+//  20. A cell that has just outgrown a backup has nearly all keys in pieces that no copy lists. So until the first changes
+//     after a copy with a list, the changes are as careful as a copy: a replica touches them, and then reads the copy
+//     and the new pieces. While the copy has no list, step 18 also covers drafts.
 //
 // So after any failover, the copy alone is a whole, older state. The exception is the first copy of a mirror, before
 // which nothing was saved.
 //
-// The changes get less: a failover just before their swap can lose a new piece, or the copy that they name, and one just
+// Otherwise the changes get less: a failover just before their swap can lose a new piece, and one just
 // before a draft is overwritten can bring back changes that list it. The saver repairs that in its next turn. But if it has
 // only emptied the draft, and no key changes, the repair can take checkInterval. If all replicas crash before it, the next
 // cell waits until an operator accepts the older keys of the copy. Touches would close these gaps too, but drafts and
