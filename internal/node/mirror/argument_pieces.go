@@ -40,7 +40,8 @@ package mirror
 //     copy. So the replica touches the copy again before it does anything else, and that late write fails.
 //  20. A cell that has just outgrown a backup has nearly all keys in pieces that no copy lists. So until the first changes
 //     after a copy with a list, the changes are as careful as a copy: a replica touches them, and then reads the copy
-//     and the new pieces. While the copy has no list, step 18 also covers drafts.
+//     and the new pieces. While the copy has no list, step 18 also covers drafts. The last save has no time for
+//     that touch. It reads the pieces afterwards, and repairs a loss before Close returns.
 //
 // So after any failover, the copy alone is a whole, older state. The exception is the first copy of a mirror, before
 // which nothing was saved.
