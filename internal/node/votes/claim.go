@@ -34,7 +34,8 @@ func (c Claim) Check(t Table) (in time.Duration, why error) {
 	case !t.Checked, old.GivenUp && !old.Answers && old.Lasts < t.Gone:
 		return 0, ErrTooEarly
 	case old.Answers || c.Back:
-		return 0, fmt.Errorf("%w: the old disk of %s still answers", fault.ErrConflict, id)
+		return 0, fmt.Errorf("%w: a running member has the ID %s, and still answers; "+
+			"give each node its own ID (CHUBBY_ID), or, only to replace that member, stop it first", fault.ErrConflict, id)
 	case 2*len(silent) >= left:
 		return 0, fmt.Errorf("%w: of the %d voters left without %s only %d answer (silent: %s); start those first",
 			fault.ErrNoQuorum, left, id, left-len(silent), joinNames(silent))

@@ -28,7 +28,7 @@ func TestEmptyNodeReplacesOnlyDeadMember(t *testing.T) {
 		{"a person wants it, and nothing else does", well, well, away, false, 0, true, false, 0, ""},
 		{"a person wants it, and the leader is new", well, well, Liveness{}, false, 0, true, false, 0, "only begun"},
 		{"only a person can", well, well, dead, false, 0, false, false, 0, "AutoReplace is not set"},
-		{"the old disk answers", well, well, well, false, after, true, false, 0, "still answers"},
+		{"the old disk answers", well, well, well, false, after, true, false, 0, "has the ID c, and still answers; give each node its own ID (CHUBBY_ID)"},
 		{"the old disk answers elsewhere", well, well, dead, false, after, true, true, 0, "still answers"},
 		{"without it there is no majority", well, away, dead, false, after, true, false, 0, "of the 2 voters left without c only 1 answer (silent: b)"},
 		{"nor is there without a nonvoter", well, away, dead, true, after, true, false, 0, "only 1 answer"},
