@@ -23,7 +23,7 @@ func TestClientDiscoversReplacedMembers(t *testing.T) {
 					list.Servers = append(list.Servers, wire.MemberServer{Server: "s-" + m.name, Addr: m.name + ":1", Voter: true})
 				}
 				for _, m := range members {
-					m.on(wire.KindManage, answer(wire.KindManage.AppendMemberAnswer(nil, &list), nil))
+					m.on(wire.KindManage, answer(wire.Encode(nil, &list), nil))
 				}
 			}
 			name(a, b, c)
@@ -69,7 +69,7 @@ func TestDiscoveryDoesNotChooseBetweenTwoCells(t *testing.T) {
 					first = append(first, m)
 				}
 			}
-			first[cell].on(wire.KindManage, answer(wire.KindManage.AppendMemberAnswer(nil, &list), nil))
+			first[cell].on(wire.KindManage, answer(wire.Encode(nil, &list), nil))
 		}
 		conf := config(net, first...)
 		conf.Addrs = append(conf.Addrs, "old:1")

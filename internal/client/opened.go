@@ -95,5 +95,5 @@ func (r *Backend) sendOpened(c *memberConn, k *openedRenewal) {
 			return
 		}
 	}
-	k.answer, k.err = c.call(r.ctx, wire.KindRenew, wire.AppendKeepAlive(nil, keepAlive), wire.CallTime)
+	k.answer, k.err = c.call(r.ctx, wire.KindRenew, wire.Encode(nil, keepAlive), wire.CallTime)
 }

@@ -68,7 +68,7 @@ func (p *peer) appendCommitNotice(s *appendStream, b []byte) []byte {
 	s.sentCommitIndex.Store(c)
 	start := len(b)
 	b = wire.BeginFrame(b, wire.TypeCommitNotice, 0)
-	b = wire.AppendAppendEntries(b, &raft.AppendEntriesRequest{
+	b = wire.Encode(b, &raft.AppendEntriesRequest{
 		RPCHeader:         g.header,
 		Term:              term,
 		PrevLogEntry:      g.matchInTerm,

@@ -406,11 +406,11 @@ func TestOversizedRaftConfigurationIsRefused(t *testing.T) {
 func FuzzDecodeRPC(f *testing.F) {
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("n1.a")}
 	conf := raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: "n1.a", Address: "h:1"}}})
-	f.Add(byte(wire.TypeAppend), wire.AppendAppendEntries(nil, &raft.AppendEntriesRequest{RPCHeader: header, Term: 1, LeaderCommitIndex: 1, Entries: []*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: conf}}}))
-	f.Add(byte(wire.TypeVote), wire.AppendVote(nil, &raft.RequestVoteRequest{RPCHeader: header, Term: 1}))
-	f.Add(byte(wire.TypePreVote), wire.AppendPreVote(nil, &raft.RequestPreVoteRequest{RPCHeader: header, Term: 1}))
-	f.Add(byte(wire.TypeTimeoutNow), wire.AppendTimeoutNow(nil, &raft.TimeoutNowRequest{RPCHeader: header}))
-	f.Add(byte(wire.TypeSnapshot), wire.AppendInstallSnapshot(nil, &raft.InstallSnapshotRequest{RPCHeader: header, Term: 1, Configuration: conf}))
+	f.Add(byte(wire.TypeAppend), wire.Encode(nil, &raft.AppendEntriesRequest{RPCHeader: header, Term: 1, LeaderCommitIndex: 1, Entries: []*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: conf}}}))
+	f.Add(byte(wire.TypeVote), wire.Encode(nil, &raft.RequestVoteRequest{RPCHeader: header, Term: 1}))
+	f.Add(byte(wire.TypePreVote), wire.Encode(nil, &raft.RequestPreVoteRequest{RPCHeader: header, Term: 1}))
+	f.Add(byte(wire.TypeTimeoutNow), wire.Encode(nil, &raft.TimeoutNowRequest{RPCHeader: header}))
+	f.Add(byte(wire.TypeSnapshot), wire.Encode(nil, &raft.InstallSnapshotRequest{RPCHeader: header, Term: 1, Configuration: conf}))
 	s := &inbound{t: newTestTransport(f, memnet.New(), "n2", nil), from: "n1.a"}
 	f.Fuzz(func(t *testing.T, typ byte, b []byte) {
 		defer allocs.Watch(t)()

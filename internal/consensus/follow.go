@@ -27,20 +27,20 @@ func (s *inbound) decodeRPC(typ wire.Type, payload []byte) (raft.RPC, error) {
 	switch typ {
 	case wire.TypeAppend, wire.TypeCommitNotice:
 		var req *raft.AppendEntriesRequest
-		req, err = wire.DecodeAppendEntries(payload)
+		req, err = decodeRequest[raft.AppendEntriesRequest](payload)
 		if err == nil {
 			err = checkEntries(req)
 		}
 		m = req
 	case wire.TypeVote:
-		m, err = wire.DecodeVote(payload)
+		m, err = decodeRequest[raft.RequestVoteRequest](payload)
 	case wire.TypePreVote:
-		m, err = wire.DecodePreVote(payload)
+		m, err = decodeRequest[raft.RequestPreVoteRequest](payload)
 	case wire.TypeTimeoutNow:
-		m, err = wire.DecodeTimeoutNow(payload)
+		m, err = decodeRequest[raft.TimeoutNowRequest](payload)
 	case wire.TypeSnapshot:
 		var req *raft.InstallSnapshotRequest
-		req, err = wire.DecodeInstallSnapshot(payload)
+		req, err = decodeRequest[raft.InstallSnapshotRequest](payload)
 		if err == nil {
 			err = checkConfiguration(req.Configuration)
 		}
@@ -202,6 +202,12 @@ func (s *inbound) handleRaftRPC(ctx context.Context, id uint64, rpc raft.RPC) {
 	}
 }
 
+// decodeRequest decodes a request as the pointer that raft expects.
+func decodeRequest[T wire.Message](payload []byte) (*T, error) {
+	m, err := wire.Decode[T](payload)
+	return &m, err
+}
+
 // sendRaftResponse sends raft's response to the request with the given id.
 func (s *inbound) sendRaftResponse(id uint64, r raft.RPCResponse) {
 	if r.Error != nil {
@@ -211,15 +217,15 @@ func (s *inbound) sendRaftResponse(id uint64, r raft.RPCResponse) {
 	_, _ = s.Send(nil, nil, wire.TypeAnswer, id, func(b []byte) []byte {
 		switch m := r.Response.(type) {
 		case *raft.AppendEntriesResponse:
-			return wire.AppendAppendEntriesResponse(b, m)
+			return wire.Encode(b, m)
 		case *raft.RequestVoteResponse:
-			return wire.AppendVoteResponse(b, m)
+			return wire.Encode(b, m)
 		case *raft.RequestPreVoteResponse:
-			return wire.AppendPreVoteResponse(b, m)
+			return wire.Encode(b, m)
 		case *raft.InstallSnapshotResponse:
-			return wire.AppendInstallSnapshotResponse(b, m)
+			return wire.Encode(b, m)
 		case *raft.TimeoutNowResponse:
-			return wire.AppendTimeoutNowResponse(b, m)
+			return wire.Encode(b, m)
 		}
 		return b // the other side fails to decode an empty response
 	})

@@ -64,10 +64,10 @@ func (t *Transport) RequestVote(
 			return err
 		}
 	}
-	encode := func(b []byte) []byte { return wire.AppendVote(b, args) }
+	encode := func(b []byte) []byte { return wire.Encode(b, args) }
 	t.askLaterVoters(id, encode)
 	b, err := t.askForVote(t.peer(id, target), wire.TypeVote, encode)
-	err = decodeInto(resp, b, err, wire.DecodeVoteResponse)
+	err = decodeInto(resp, b, err)
 	t.recordVoteAnswer(err, resp.Granted)
 	return err
 }
@@ -86,10 +86,10 @@ func (t *Transport) RequestPreVote(
 	if t.isResting() {
 		return errResting
 	}
-	encode := func(b []byte) []byte { return wire.AppendPreVote(b, args) }
+	encode := func(b []byte) []byte { return wire.Encode(b, args) }
 	p, rivalsBefore := t.peer(id, target), t.rivals.Load()
 	b, err := t.askForVote(p, wire.TypePreVote, encode)
-	err = decodeInto(resp, b, err, wire.DecodePreVoteResponse)
+	err = decodeInto(resp, b, err)
 	if resp.Granted && c.preVote == args && !t.namesOtherServer(t.Server(), args) {
 		t.acceptPreVote(c, id) // This takes time, so look for a rival only afterwards.
 	}
@@ -116,9 +116,9 @@ func (t *Transport) TimeoutNow(
 	}
 	t.early.recordHandover()
 	t.yieldedAt.Store(time.Now())
-	encode := func(b []byte) []byte { return wire.AppendTimeoutNow(b, args) }
+	encode := func(b []byte) []byte { return wire.Encode(b, args) }
 	b, err := t.sendControlRequest(t.Life(), t.peer(id, target), wire.TypeTimeoutNow, encode)
-	return decodeInto(resp, b, err, wire.DecodeTimeoutNowResponse)
+	return decodeInto(resp, b, err)
 }
 
 // askForVote sends a request for a vote or a pre-vote. If it finds the open stream broken, it sends
@@ -177,15 +177,15 @@ func (p *peer) isNewNonvoter() bool {
 
 // decodeInto decodes the response b into dst. If the request failed with err, it returns err
 // instead.
-func decodeInto[T any](dst *T, b []byte, err error, decode func([]byte) (*T, error)) error {
+func decodeInto[T wire.Message](dst *T, b []byte, err error) error {
 	if err != nil {
 		return err
 	}
-	m, err := decode(b)
+	m, err := wire.Decode[T](b)
 	if err != nil {
 		return err
 	}
-	*dst = *m
+	*dst = m
 	return nil
 }
 
@@ -265,9 +265,9 @@ func (t *Transport) sendHeartbeat(
 		return nil
 	}
 	sent := time.Now()
-	encode := func(b []byte) []byte { return wire.AppendAppendEntries(b, args) }
+	encode := func(b []byte) []byte { return wire.Encode(b, args) }
 	b, err := t.sendControlRequest(ctx, p, wire.TypeAppend, encode)
-	if err = decodeInto(resp, b, err, wire.DecodeAppendEntriesResponse); err == nil && resp.Success {
+	if err = decodeInto(resp, b, err); err == nil && resp.Success {
 		p.recordHeartbeatTrip(time.Since(sent))
 		p.pauseHeartbeats(args.Term, sent)
 	}
@@ -374,9 +374,9 @@ func (t *Transport) InstallSnapshot(
 	defer s.Fail(transport.ErrSnapshotDone)
 	p.recordSnapshotSend(args)
 	s.KeepWaitingWhile(func() bool { return t.keepsWaitingForSnapshot(args.Term) })
-	b, err := s.SendSnapshot(ctx, func(b []byte) []byte { return wire.AppendInstallSnapshot(b, args) }, args.Size, buffered)
+	b, err := s.SendSnapshot(ctx, func(b []byte) []byte { return wire.Encode(b, args) }, args.Size, buffered)
 	p.endSnapshot(s, err)
-	if err := decodeInto(resp, b, err, wire.DecodeInstallSnapshotResponse); err != nil {
+	if err := decodeInto(resp, b, err); err != nil {
 		return err
 	}
 	if resp.Success {

@@ -1,5 +1,6 @@
-// Package codec decodes bytes. Commands, messages and records on disk are all decoded with its
-// Reader.
+// Package codec turns values into bytes and back. Messages and commands have one layout each, which
+// a Coder runs in both directions. Snapshots are decoded with a Reader, because their readers also
+// build indexes and check invariants.
 package codec
 
 import (
@@ -23,7 +24,11 @@ type Reader struct {
 func (r *Reader) Reset(b []byte, malformed error) { r.b, r.err, r.malformed = b, nil, malformed }
 
 // Fail records an error, unless there is one already, and drops the rest of the input.
-func (r *Reader) Fail(format string, args ...any) { r.setError(fmt.Errorf(format, args...)) }
+func (r *Reader) Fail(format string, args ...any) {
+	if r.err == nil { // A decoder runs on after an error, and must not allocate for each further field.
+		r.setError(fmt.Errorf(format, args...))
+	}
+}
 
 // errTruncated is made once, so that Byte and Take call nothing and the compiler inlines them.
 var errTruncated = errors.New("cut off")

@@ -73,7 +73,7 @@ func (l *LeaseHistory) AnswerTally(ctx context.Context, question []byte) ([]byte
 		return nil, err
 	}
 	tally.Trim()
-	return wire.AppendTally(nil, &tally), nil
+	return wire.Encode(nil, &tally), nil
 }
 
 // AnswerEvicted records the session that a leader's message names as evicted.

@@ -118,7 +118,7 @@ func (n *Node) requestRecentIndex(r route, idle bool) error {
 	if err != nil {
 		return err
 	}
-	known, err := wire.ParseRecent(answer)
+	known, err := wire.Decode[wire.Recent](answer)
 	if err != nil {
 		return err
 	}
@@ -148,5 +148,5 @@ func (n *Node) answerRecent(ctx context.Context, _ transport.PeerInfo, question 
 		return nil, transport.ErrNotLeader
 	}
 	// Load the state after the age, so that the state is at least as new as the age says.
-	return wire.AppendRecent(nil, &wire.Recent{Index: n.root.Load().Index(), Age: age}), nil
+	return wire.Encode(nil, &wire.Recent{Index: n.root.Load().Index(), Age: age}), nil
 }

@@ -32,10 +32,10 @@ func TestGrantQueryIsRefusedToOtherPrincipal(t *testing.T) {
 			payload []byte
 			want    error
 		}{
-			{"query of own grant", wire.KindQuery, wire.AppendQuery(nil, &own), nil},
-			{"query of foreign grant", wire.KindQuery, wire.AppendQuery(nil, &foreign), fault.ErrPermission},
-			{"peek at key", wire.KindPeek, wire.AppendPeek(nil, &wire.Peek{Query: key}), nil},
-			{"peek at foreign grant", wire.KindPeek, wire.AppendPeek(nil, &wire.Peek{Query: foreign}), fault.ErrPermission},
+			{"query of own grant", wire.KindQuery, wire.Encode(nil, &own), nil},
+			{"query of foreign grant", wire.KindQuery, wire.Encode(nil, &foreign), fault.ErrPermission},
+			{"peek at key", wire.KindPeek, wire.Encode(nil, &wire.Peek{Query: key}), nil},
+			{"peek at foreign grant", wire.KindPeek, wire.Encode(nil, &wire.Peek{Query: foreign}), fault.ErrPermission},
 		} {
 			if _, err := v.Call(t.Context(), tc.kind, tc.payload); !errors.Is(err, tc.want) {
 				t.Errorf("%s: got %v, want %v", tc.name, err, tc.want)

@@ -12,18 +12,18 @@ import (
 // gets the revision of each part.
 func (v *visitor) startQuietWatch(t *testing.T, parts int) <-chan uint64 {
 	t.Helper()
-	call := wire.AppendWatchCall(nil, &wire.WatchCall{Number: 1, Path: "/quiet"})
+	call := wire.Encode(nil, &wire.WatchCall{Number: 1, Path: "/quiet"})
 	if _, err := v.Call(t.Context(), wire.KindWatch, call); err != nil {
 		t.Fatal(err)
 	}
 	revisions := make(chan uint64, parts)
 	go func() {
 		for range parts {
-			b, err := v.Call(t.Context(), wire.KindNext, wire.AppendNumber(nil, 1))
+			b, err := v.Call(t.Context(), wire.KindNext, wire.Encode(nil, new(uint64(1))))
 			if err != nil {
 				return // the test has ended
 			}
-			part, err := wire.ParseWatched(b)
+			part, err := wire.Decode[wire.Watched](b)
 			if err != nil {
 				t.Error(err)
 			}

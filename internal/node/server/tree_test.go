@@ -24,14 +24,14 @@ func (v *visitor) callTree(t *testing.T, k wire.Kind, call []byte) (wire.TreePar
 	if err != nil {
 		return wire.TreePart{}, err
 	}
-	return wire.ParseTreePart(b)
+	return wire.Decode[wire.TreePart](b)
 }
 
 // askForChanges returns the first part of the given number of changes.
 func (v *visitor) askForChanges(t *testing.T, k wire.Kind, changes uint64) (wire.TreePart, error) {
 	v.lists++
 	call := wire.TreeCall{Number: v.lists, Bytes: 1 << 20, Query: wire.TreeQuery{Path: "/", Since: 1, Sum: changes}}
-	return v.callTree(t, k, wire.AppendTreeCall(nil, &call))
+	return v.callTree(t, k, wire.Encode(nil, &call))
 }
 
 // Many changes of a tree need a share of the list quota, and a few changes do not.
@@ -58,7 +58,7 @@ func TestTreePartShrinksWithoutTurn(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, want := range []int{pace.SmallWork, longListEntries + 1 - 2*pace.SmallWork} {
-			part, err := v.callTree(t, wire.KindTreeMore, wire.AppendMoreCall(nil, &wire.MoreCall{Number: v.lists, Most: 1 << 20}))
+			part, err := v.callTree(t, wire.KindTreeMore, wire.Encode(nil, &wire.MoreCall{Number: v.lists, Most: 1 << 20}))
 			if err != nil || len(part.Deleted) != want {
 				t.Errorf("got %d paths and %v, want %d", len(part.Deleted), err, want)
 			}

@@ -10,11 +10,11 @@ func FuzzFarewell(f *testing.F) {
 	f.Add([]byte{3})
 	f.Add([]byte{1, 7, 0, 0, 0, 0, 0, 0, 0})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		flags, led, err := ParseFarewell(b)
+		m, err := Decode[FarewellMessage](b)
 		if isValid := len(b) == 1 || len(b) == 9; isValid != (err == nil) {
 			t.Fatalf("%x: got the error %v", b, err)
 		}
-		if again := AppendFarewell(nil, flags, led); err == nil && !bytes.Equal(again, b) {
+		if again := Encode(nil, &m); err == nil && !bytes.Equal(again, b) {
 			t.Fatalf("%x encodes to %x", b, again)
 		}
 	})

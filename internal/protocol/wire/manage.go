@@ -30,27 +30,3 @@ type BackupPart struct {
 	More bool // more parts follow
 	Data []byte
 }
-
-// AppendBackupCall encodes c.
-func AppendBackupCall(b []byte, c *BackupCall) []byte {
-	return le.AppendUint32(le.AppendUint64(le.AppendUint64(b, c.Number), c.At), c.Most)
-}
-
-// ParseBackupCall decodes what AppendBackupCall made.
-func ParseBackupCall(b []byte) (BackupCall, error) {
-	d := newDecoder(b)
-	c := BackupCall{Number: d.Uint64(), At: d.Uint64(), Most: d.Uint32()}
-	if c.Most == 0 {
-		d.Fail("a part of no bytes")
-	}
-	return finish(&d, c)
-}
-
-// AppendBackupPart encodes p.
-func AppendBackupPart(b []byte, p *BackupPart) []byte { return putBytes(putBool(b, p.More), p.Data) }
-
-// ParseBackupPart decodes what AppendBackupPart made. Data aliases b.
-func ParseBackupPart(b []byte) (BackupPart, error) {
-	d := newDecoder(b)
-	return finish(&d, BackupPart{More: d.Bool(), Data: d.bytes()})
-}

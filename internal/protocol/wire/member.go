@@ -61,77 +61,45 @@ type MemberServer struct {
 	Silent        uint64 // nanoseconds since it last responded
 }
 
-const serverBytes = 26 // without the strings
+// The short layouts have no operation after MemberAnnounce, no Session, and no Step.
+type (
+	shortMemberCall   MemberCall
+	shortMemberAnswer MemberAnswer
+)
 
-// short reports whether calls of kind k have the short layout: no operation after
-// MemberAnnounce, no Session, and no Step in the response. KindManage and KindManaged have these.
+// short reports whether calls of kind k have the short layouts. KindManage and KindManaged have the full ones.
 func (k Kind) short() bool { return k == KindMember || k == KindAsk }
 
 // AppendMemberCall encodes c for a call of kind k.
 func (k Kind) AppendMemberCall(b []byte, c *MemberCall) []byte {
-	b = append(b, byte(c.Op))
-	b = putBool(b, c.Vote)
-	b = append(b, c.Cell[:]...)
-	for _, s := range []string{c.Name, c.ID, c.Server, c.Addr} {
-		b = putBytes(b, s)
-	}
 	if k.short() {
-		return b
+		return Encode(b, (*shortMemberCall)(c))
 	}
-	return le.AppendUint64(b, c.Session)
+	return Encode(b, c)
 }
 
 // ParseMemberCall decodes what AppendMemberCall made.
 func (k Kind) ParseMemberCall(b []byte) (MemberCall, error) {
-	d := newDecoder(b)
-	c := MemberCall{Op: MemberOp(d.Byte()), Vote: d.Bool()}
-	copy(c.Cell[:], d.Take(uint64(len(c.Cell))))
-	for _, s := range []*string{&c.Name, &c.ID, &c.Server, &c.Addr} {
-		*s = d.string()
+	if k.short() {
+		c, err := Decode[shortMemberCall](b)
+		return MemberCall(c), err
 	}
-	if c.Op < MemberList || c.Op >= memberEnd || k.short() && c.Op > MemberAnnounce {
-		d.Fail("membership call %d", c.Op)
-	}
-	if !k.short() {
-		c.Session = d.Uint64()
-	}
-	return finish(&d, c)
+	return Decode[MemberCall](b)
 }
 
 // AppendMemberAnswer encodes a for a call of kind k.
 func (k Kind) AppendMemberAnswer(b []byte, a *MemberAnswer) []byte {
-	b = append(b, a.State)
-	b = append(b, a.Cell[:]...)
-	b = le.AppendUint64(b, a.Epoch)
-	b = le.AppendUint32(b, uint32(len(a.Servers)))
-	for _, s := range a.Servers {
-		b = putBytes(b, s.Server)
-		b = putBytes(b, s.Addr)
-		b = putBool(b, s.Voter)
-		b = putBool(b, s.Leader)
-		b = le.AppendUint64(b, s.Index)
-		b = le.AppendUint64(b, s.Silent)
-	}
 	if k.short() {
-		return b
+		return Encode(b, (*shortMemberAnswer)(a))
 	}
-	return putBytes(b, a.Step)
+	return Encode(b, a)
 }
 
 // ParseMemberAnswer decodes what AppendMemberAnswer made.
 func (k Kind) ParseMemberAnswer(b []byte) (MemberAnswer, error) {
-	d := newDecoder(b)
-	a := MemberAnswer{State: d.Byte()}
-	copy(a.Cell[:], d.Take(uint64(len(a.Cell))))
-	a.Epoch = d.Uint64()
-	a.Servers = list(&d, serverBytes, func() MemberServer {
-		return MemberServer{Server: d.string(), Addr: d.string(), Voter: d.Bool(), Leader: d.Bool(), Index: d.Uint64(), Silent: d.Uint64()}
-	})
-	if a.State > MemberRemoved {
-		d.Fail("state %d of a member", a.State)
+	if k.short() {
+		a, err := Decode[shortMemberAnswer](b)
+		return MemberAnswer(a), err
 	}
-	if !k.short() {
-		a.Step = d.string()
-	}
-	return finish(&d, a)
+	return Decode[MemberAnswer](b)
 }

@@ -44,21 +44,21 @@ var keepAlive = wire.KeepAlive{
 }
 
 func TestKeepAlive(t *testing.T) {
-	b := wire.AppendKeepAlive(nil, &keepAlive)
+	b := wire.Encode(nil, &keepAlive)
 	if got, want := hex.EncodeToString(b), "02000000"+"0100000000000000"+"0000000000000080"+"02000000"+
 		"02000000"+"2f61"+"2c01000000000000"+"0100000000000000"+"0900000000000000"+
 		"04000000"+"2f622f63"+"0100000000000000"+"0000000000000080"+"0100000000000000"; got != want {
 		t.Errorf("encoded as %s, want %s", got, want)
 	}
-	if got, err := wire.ParseKeepAlive(b); err != nil || !reflect.DeepEqual(got, keepAlive) {
+	if got, err := wire.Decode[wire.KeepAlive](b); err != nil || !reflect.DeepEqual(got, keepAlive) {
 		t.Errorf("got %+v, %v", got, err)
 	}
 	for n := range b {
-		if _, err := wire.ParseKeepAlive(b[:n:n]); !errors.Is(err, wire.ErrMessage) {
+		if _, err := wire.Decode[wire.KeepAlive](b[:n:n]); !errors.Is(err, wire.ErrMessage) {
 			t.Errorf("first %d bytes: %v", n, err)
 		}
 	}
-	if _, err := wire.ParseKeepAlive(append(b, 0)); !errors.Is(err, wire.ErrMessage) {
+	if _, err := wire.Decode[wire.KeepAlive](append(b, 0)); !errors.Is(err, wire.ErrMessage) {
 		t.Errorf("one byte more: %v", err)
 	}
 }
@@ -84,7 +84,7 @@ func TestSplitKeepAlive(t *testing.T) {
 		all.Holds = append(all.Holds, wire.Hold{Path: strings.Repeat("x", 1+int(i*7919%4096)), Seq: i})
 	}
 	for _, part := range wire.SplitKeepAlive(all) {
-		if n := len(wire.AppendKeepAlive(nil, &part)); n+1 > wire.MaxControlPayload {
+		if n := len(wire.Encode(nil, &part)); n+1 > wire.MaxControlPayload {
 			t.Errorf("a part of %d bytes", n)
 		}
 		got.Sessions, got.Holds = append(got.Sessions, part.Sessions...), append(got.Holds, part.Holds...)
@@ -96,13 +96,13 @@ func TestSplitKeepAlive(t *testing.T) {
 
 // FuzzParseKeepAlive: what decodes encodes back to itself.
 func FuzzParseKeepAlive(f *testing.F) {
-	f.Add(wire.AppendKeepAlive(nil, &keepAlive))
-	f.Add(wire.AppendKeepAlive(nil, &wire.KeepAlive{}))
+	f.Add(wire.Encode(nil, &keepAlive))
+	f.Add(wire.Encode(nil, &wire.KeepAlive{}))
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		defer allocs.Watch(t)()
-		k, err := wire.ParseKeepAlive(bytes.Clone(b))
-		if err == nil && !bytes.Equal(wire.AppendKeepAlive(nil, &k), b) {
+		k, err := wire.Decode[wire.KeepAlive](bytes.Clone(b))
+		if err == nil && !bytes.Equal(wire.Encode(nil, &k), b) {
 			t.Fatalf("%x is %+v", b, k)
 		}
 	})

@@ -28,11 +28,14 @@ type message struct {
 	examples []any
 }
 
-func of[T any](name string, enc func([]byte, *T) []byte, dec func([]byte) (*T, error), examples ...*T) message {
+func of[T wire.Message](name string, examples ...*T) message {
 	m := message{
 		name:   name,
-		encode: func(b []byte, x any) []byte { return enc(b, x.(*T)) },
-		decode: func(b []byte) (any, error) { return dec(b) },
+		encode: func(b []byte, x any) []byte { return wire.Encode(b, x.(*T)) },
+		decode: func(b []byte) (any, error) {
+			m, err := wire.Decode[T](b)
+			return &m, err
+		},
 	}
 	for _, x := range append(examples, new(T)) {
 		m.examples = append(m.examples, x)
@@ -42,30 +45,30 @@ func of[T any](name string, enc func([]byte, *T) []byte, dec func([]byte) (*T, e
 
 func messages() []message {
 	return []message{
-		of("append", wire.AppendAppendEntries, wire.DecodeAppendEntries, &raft.AppendEntriesRequest{
+		of("append", &raft.AppendEntriesRequest{
 			RPCHeader: header, Term: 7, Leader: []byte("l"), PrevLogEntry: 3, PrevLogTerm: 2, LeaderCommitIndex: 3,
 			Entries: []*raft.Log{
 				{Index: 4, Term: 7, Type: raft.LogCommand, Data: []byte("data"), Extensions: []byte("x"), AppendedAt: time.Unix(0, 12345)},
 				{Index: 5, Term: 7, Type: raft.LogNoop},
 			},
 		}),
-		of("append response", wire.AppendAppendEntriesResponse, wire.DecodeAppendEntriesResponse,
+		of("append response",
 			&raft.AppendEntriesResponse{RPCHeader: header, Term: 1, LastLog: 2, Success: true, NoRetryBackoff: true}),
-		of("vote", wire.AppendVote, wire.DecodeVote,
+		of("vote",
 			&raft.RequestVoteRequest{RPCHeader: header, Term: 1, Candidate: []byte("c"), LastLogIndex: 2, LastLogTerm: 3, LeadershipTransfer: true}),
-		of("vote response", wire.AppendVoteResponse, wire.DecodeVoteResponse,
+		of("vote response",
 			&raft.RequestVoteResponse{RPCHeader: header, Term: 1, Peers: []byte("p"), Granted: true}),
-		of("pre-vote", wire.AppendPreVote, wire.DecodePreVote,
+		of("pre-vote",
 			&raft.RequestPreVoteRequest{RPCHeader: header, Term: 1, LastLogIndex: 2, LastLogTerm: 3}),
-		of("pre-vote response", wire.AppendPreVoteResponse, wire.DecodePreVoteResponse,
+		of("pre-vote response",
 			&raft.RequestPreVoteResponse{RPCHeader: header, Term: 1, Granted: true}),
-		of("snapshot", wire.AppendInstallSnapshot, wire.DecodeInstallSnapshot,
+		of("snapshot",
 			&raft.InstallSnapshotRequest{RPCHeader: header, SnapshotVersion: 1, Term: 2, Leader: []byte("l"), LastLogIndex: 3, LastLogTerm: 4,
 				Peers: []byte("p"), Configuration: []byte("c"), ConfigurationIndex: 5, Size: 6}),
-		of("snapshot response", wire.AppendInstallSnapshotResponse, wire.DecodeInstallSnapshotResponse,
+		of("snapshot response",
 			&raft.InstallSnapshotResponse{RPCHeader: header, Term: 1, Success: true}),
-		of("timeout now", wire.AppendTimeoutNow, wire.DecodeTimeoutNow, &raft.TimeoutNowRequest{RPCHeader: header}),
-		of("timeout now response", wire.AppendTimeoutNowResponse, wire.DecodeTimeoutNowResponse, &raft.TimeoutNowResponse{RPCHeader: header}),
+		of("timeout now", &raft.TimeoutNowRequest{RPCHeader: header}),
+		of("timeout now response", &raft.TimeoutNowResponse{RPCHeader: header}),
 	}
 }
 
@@ -117,10 +120,10 @@ func FuzzRaftMessage(f *testing.F) {
 
 // A count of entries that the input cannot hold is refused before anything is allocated for it.
 func TestDecodeBoundsAllocation(t *testing.T) {
-	b := wire.AppendAppendEntries(nil, &raft.AppendEntriesRequest{RPCHeader: header})
+	b := wire.Encode(nil, &raft.AppendEntriesRequest{RPCHeader: header})
 	copy(b[len(b)-4:], "\xff\xff\xff\x7f")
 	if n := allocated(func() {
-		if _, err := wire.DecodeAppendEntries(b); !errors.Is(err, wire.ErrMessage) {
+		if _, err := wire.Decode[raft.AppendEntriesRequest](b); !errors.Is(err, wire.ErrMessage) {
 			t.Errorf("got %v, want ErrMessage", err)
 		}
 	}); n > 64<<10 {
@@ -262,8 +265,8 @@ func FuzzHello(f *testing.F) {
 				t.Errorf("welcome %x became %x, %v", b, got, err)
 			}
 		}
-		if f, err := wire.DecodeFault(bytes.Clone(b)); err == nil {
-			if got := wire.AppendFault(nil, f); !bytes.Equal(got, b) {
+		if f, err := wire.Decode[wire.Fault](bytes.Clone(b)); err == nil {
+			if got := wire.Encode(nil, &f); !bytes.Equal(got, b) {
 				t.Errorf("fault %x became %x", b, got)
 			}
 		}

@@ -1,14 +1,13 @@
 package command
 
 import (
-	"encoding/binary"
 	"fmt"
+
+	"github.com/chubbygo/chubby/internal/base/codec"
 )
 
 // LogEntry is the contents of one entry of the log: commands that were proposed together, and who proposed them.
-//
-// Its encoding is the version byte, Origin in 8 bytes little endian, Number and N as uvarints, then each command as a
-// uvarint length and its bytes.
+// It is encoded as the version byte, a header, and each command with its length.
 type LogEntry struct {
 	Origin uint64 // random id of the proposing process
 	Number uint64 // the proposing process's count of its entries
@@ -20,14 +19,25 @@ type LogEntry struct {
 
 // AppendEntryHeader begins an entry of n commands, at most [EntryMax]; exactly n calls of [AppendEntryCommand] follow.
 func AppendEntryHeader(dst []byte, origin, number uint64, n int) []byte {
-	dst = append(dst, Version)
-	dst = binary.LittleEndian.AppendUint64(dst, origin)
-	dst = binary.AppendUvarint(dst, number)
-	return binary.AppendUvarint(dst, uint64(n))
+	c := codec.Encoder(append(dst, Version), codec.Compact)
+	e := LogEntry{Origin: origin, Number: number, N: n}
+	e.layoutHeader(&c)
+	return c.Encoded()
+}
+
+func (e *LogEntry) layoutHeader(c *codec.Coder) {
+	n := c.U64(&e.Origin).Uvarint(&e.Number).Len(e.N, 1)
+	if c.Decodes {
+		e.N = n
+	}
+	c.Require(n <= EntryMax, "too many commands")
 }
 
 // AppendEntryCommand appends a command that [Append] encoded.
-func AppendEntryCommand(dst, raw []byte) []byte { return appendBytes(dst, raw) }
+func AppendEntryCommand(dst, raw []byte) []byte {
+	c := codec.Encoder(dst, codec.Compact)
+	return c.Bytes(&raw).Encoded()
+}
 
 // ParseEntry reads the header of an entry and makes sure that its commands are all there, so that none is executed of
 // an entry that is cut off. It does not look into them. The entry aliases b.
@@ -36,18 +46,17 @@ func ParseEntry(b []byte) (LogEntry, error) {
 	if len(b) > EntryBytes {
 		return e, fmt.Errorf("%w: log entry of %d bytes", ErrEncoding, len(b))
 	}
-	var r reader
-	if err := r.begin(b); err != nil {
+	c := codec.Decoder(b, codec.Compact, ErrEncoding)
+	if err := readVersion(&c); err != nil {
 		return e, fmt.Errorf("log entry: %w", err)
 	}
-	e.Origin = r.Uint64()
-	e.Number = r.Uvarint()
-	e.N = r.count(EntryMax)
-	e.left, e.rest = e.N, r.Rest()
-	for range e.N {
-		r.bytes()
+	e.layoutHeader(&c)
+	e.left, e.rest = e.N, c.Rest()
+	var raw []byte
+	for range min(e.N, EntryMax) {
+		c.Bytes(&raw)
 	}
-	if err := r.End(); err != nil {
+	if err := c.End(); err != nil {
 		return LogEntry{}, fmt.Errorf("log entry: %w", err)
 	}
 	return e, nil
@@ -59,13 +68,11 @@ func (e *LogEntry) Next() (raw []byte, ok bool, err error) {
 	if e.left == 0 {
 		return nil, false, nil
 	}
-	var r reader
-	r.Reset(e.rest, ErrEncoding)
-	raw = r.bytes()
-	if r.Err() != nil {
-		return nil, false, r.Err()
+	c := codec.Decoder(e.rest, codec.Compact, ErrEncoding)
+	if c.Bytes(&raw); c.Err() != nil {
+		return nil, false, c.Err()
 	}
-	e.rest = r.Rest()
+	e.rest = c.Rest()
 	e.left--
 	return raw, true, nil
 }
