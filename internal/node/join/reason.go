@@ -10,15 +10,15 @@ import (
 	"github.com/chubbygo/chubby/internal/base/notice"
 )
 
-// This file says why a node is in no cell yet. Errors and the status have all causes. The log has
-// only the cause to fix first, and names the next cause when that one has ended.
+// This file says why a node is in no cell. The status and the error of WaitReady have all causes. The log
+// and the errors of calls have only the cause to fix first, and name the next cause when that one has ended.
 
 const (
 	maxLoggedAddrs     = 3   // of a group of addresses with the same cause
 	maxLoggedAddrBytes = 250 // for the errors of addresses, but the first error is never cut
 )
 
-// waitReason has the causes of one round after which the node is still in no cell.
+// waitReason has the causes that one round has found. It needs why, or at least one group in failed.
 type waitReason struct {
 	portMismatch string
 	failed       []addrFailure
@@ -34,14 +34,24 @@ func (r *Joiner) explainWait(s Planner, round map[string]PollResult, ruleWhy, wh
 	return waitReason{r.config.describePortMismatch(), r.groupFailedAddrs(named, round, s.bootstrapsByExpect()), ruleWhy, why}
 }
 
-// all returns an error with every cause and its fix.
-func (w waitReason) all() error {
-	err := w.why
-	if failed := joinFailures(w.failed); failed != nil {
-		err = fmt.Errorf("%w; %w", failed, err)
+// Error returns every cause with its fix.
+func (w waitReason) Error() string {
+	parts := []string{w.portMismatch}
+	for _, f := range w.failed {
+		parts = append(parts, f.describe(strings.Join(f.addrs, ", ")))
 	}
-	if w.portMismatch != "" {
-		err = fmt.Errorf("%s; %w", w.portMismatch, err)
+	if w.why != nil {
+		parts = append(parts, w.why.Error())
+	}
+	return joinClauses(parts...)
+}
+
+func (w waitReason) Unwrap() error { return w.why }
+
+// MainCause returns err with only the cause to fix first, if err is a NotJoinedReason. It returns other errors unchanged.
+func MainCause(err error) error {
+	if w, ok := errors.AsType[waitReason](err); ok {
+		return errors.New(w.mainCause())
 	}
 	return err
 }
@@ -55,12 +65,14 @@ func (w waitReason) mainCause() string {
 		cause = describe(w.failed[i]) + ": " + w.failed[i].rejection.Error()
 	} else if len(w.failed) > 0 {
 		// The rule's text stays, because it says when starting a node can give a second cell.
-		cause = describe(w.failed[0]) + "; " + summarizeError(cmp.Or(w.ruleWhy, w.why))
+		cause = joinClauses(describe(w.failed[0]), summarizeError(cmp.Or(w.ruleWhy, w.why)))
 	}
-	if w.portMismatch != "" { // It hides no other cause, because a mapped port can explain it.
-		cause = w.portMismatch + "; " + cause
-	}
-	return cause
+	return joinClauses(w.portMismatch, cause) // The mismatch hides no other cause, because a mapped port can explain it.
+}
+
+// joinClauses joins the clauses that are not empty.
+func joinClauses(clauses ...string) string {
+	return strings.Join(slices.DeleteFunc(clauses, func(c string) bool { return c == "" }), "; ")
 }
 
 // addrErrors is like the result of errors.Join, for one error per address.
@@ -84,8 +96,11 @@ func (e addrErrors) summarize() string {
 	return text
 }
 
-// summarizeError returns the text of err, with only a summary of its addrErrors.
+// summarizeError returns the text of err, with only a summary of its addrErrors. It returns "" for nil.
 func summarizeError(err error) string {
+	if err == nil {
+		return ""
+	}
 	if list, ok := errors.AsType[addrErrors](err); ok {
 		return strings.Replace(err.Error(), list.Error(), list.summarize(), 1)
 	}

@@ -45,7 +45,7 @@ func TestWaitLogsOneCauseWithItsFix(t *testing.T) {
 			}
 			why := s.NextStep(round, 7).Why
 			reason := new(testNetwork).open(t, Config{ID: "a"}).explainWait(s, round, why, fmt.Errorf("%w; %w", why, store))
-			all, logged := reason.all(), reason.mainCause()
+			all, logged := error(reason), MainCause(reason).Error()
 			t.Logf("%d bytes of %d: %s", len(logged), len(all.Error()), logged)
 			if len(logged) > maxBytes || !strings.Contains(logged, c.want) || strings.Contains(logged, c.absent) {
 				t.Errorf("got %d bytes, want at most %d, with %q and without %q", len(logged), maxBytes, c.want, c.absent)
@@ -56,6 +56,17 @@ func TestWaitLogsOneCauseWithItsFix(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// A survivor that waits for addresses logs one cause too, although it has no reason of the rules.
+func TestSurvivorLogsOneCause(t *testing.T) {
+	reason := waitReason{failed: []addrFailure{{"down", "start it", []string{"a:1"}, nil}, {"broken", "check it", []string{"b:1"}, nil}}}
+	if got, want := reason.Error(), "down at a:1; start it; broken at b:1; check it"; got != want {
+		t.Errorf("status: got %q, want %q", got, want)
+	}
+	if got, want := MainCause(reason).Error(), "down at a:1; start it"; got != want {
+		t.Errorf("log: got %q, want %q", got, want)
 	}
 }
 
