@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // newInvocation returns an invocation of a command line that has not run yet.
@@ -88,6 +89,7 @@ func (o *operated) loseQuorum() {
 
 // A backup gives up if the quorum is lost after the dial, as while it waits for the reader of a pipe.
 func TestBackupGivesUpIfQuorumIsLostAfterDial(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	o := operate(t, 2, true, listenAnywhere)
 	c := newInvocation(t, "backup", "-", "--cell", "orders", "--addrs", o.addrs[0], "--timeout", "1m")
@@ -109,6 +111,7 @@ func TestBackupGivesUpIfQuorumIsLostAfterDial(t *testing.T) {
 
 // evict gives up, and says that nothing has changed, if the quorum is lost just after the dial.
 func TestEvictGivesUpIfQuorumIsLostAfterDial(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	o := operate(t, 2, true, listenAnywhere)
 	c := newInvocation(t, "evict", "/job", "--cell", "orders", "--addrs", o.addrs[0], "--timeout", "1m")

@@ -8,10 +8,13 @@ import (
 	"os/exec"
 	"testing"
 	"time"
+
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // chubby elect runs its program and exits, although neither it nor its guard can write to stderr.
 func TestElectFinishesWithFullStderr(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	unread, full, err := os.Pipe()
 	if err != nil {

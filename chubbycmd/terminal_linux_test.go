@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 const (
@@ -59,6 +60,7 @@ func TestProgramSuspendedByPromptCanBeEnded(t *testing.T) {
 // After "stty tostop", the terminal suspends a background process that writes to it. The guard is such
 // a process, and must still name a program's remaining child, and free the lock when that child exits.
 func TestGuardPrintsDespiteTostop(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	term := startInTerminal(t, `stty tostop; chubby lock /job --timeout 1m --lease 1m -- sh -c "$JOB"; echo "code $?."`,
 		`read line </dev/tty &`)

@@ -13,11 +13,13 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // Terminating the "chubby watch" command also terminates the user's script that the command is
 // running, including the script's child processes.
 func TestStoppingWatchStopsItsProgram(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	// The command runs the script whenever the key changes. The script must get time to clean up.
 	useCell(t)
 	if code, _, errs := typed(t, "", "set", "/a", "b"); code != 0 {

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // An application leader that serves HTTP can step down even while a client is stuck in an upload or
@@ -23,6 +25,9 @@ func TestStalledClientDoesNotBlockLead(t *testing.T) {
 	defer cases.Wait()
 	for i := range 1 << 5 {
 		upload, http2, hidden, forwarded, lost := i&1 != 0, i&2 != 0, i&4 != 0, i&8 != 0, i&16 != 0
+		if !slow.Enabled() && i%5 != 0 {
+			continue
+		}
 		name := fmt.Sprintf("upload=%v,http2=%v,hidden=%v,forwarded=%v,lost=%v", upload, http2, hidden, forwarded, lost)
 		cases.Go(func() {
 			t.Run(name, func(t *testing.T) {

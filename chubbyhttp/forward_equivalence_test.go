@@ -14,6 +14,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 var (
@@ -24,6 +26,7 @@ var (
 // A random HTTP request gets the same response whether it is sent straight to the application
 // leader or forwarded there by another replica.
 func TestRandomRequestsSurviveForwarding(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	node := openNode(t)
 	for i, tt := range []struct {
 		name         string

@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"testing"
 	"time"
+
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // beginUpload sends a POST with Expect to a standby, and its first five bytes after 100 Continue, as curl -T - does.
@@ -43,6 +45,7 @@ func TestRefusalReachesPausedUpload(t *testing.T) {
 
 // A response that has only begun leaves the client all the time for its upload.
 func TestBegunResponseKeepsPausedUpload(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	conn, awaitResponse := site{next: func(w http.ResponseWriter, r *http.Request) {
 		c := http.NewResponseController(w)

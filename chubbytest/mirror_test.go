@@ -151,6 +151,7 @@ func countInCell(t *testing.T, cell *chubbytest.Cell) chubbytest.Service {
 
 // The faults of a mirror cost no write, not even if all replicas write up to their end, or exit during the outage.
 func TestMirrorFaultsCostNoWrite(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	withMirror(t, under("crash of all", "store outage"), func(t *testing.T, trial chubbytest.Trial) {
 		if failure, gaps := trial.RunWithCell(t, countInCell); failure != "" || len(gaps) > 0 {
 			t.Errorf("got the gaps %q and the failure: %s", gaps, failure)

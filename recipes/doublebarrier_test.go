@@ -13,6 +13,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 	"github.com/chubbygo/chubby/recipes"
 )
 
@@ -148,6 +149,7 @@ func TestDoubleBarrierLeaveAgain(t *testing.T) {
 
 // Whenever the first Leave gives up, the second one tells what became of the round.
 func TestDoubleBarrierLeaveLate(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	if testing.Short() {
 		t.Skip("slow")
 	}

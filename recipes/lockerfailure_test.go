@@ -10,6 +10,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 	"github.com/chubbygo/chubby/recipes"
 )
 
@@ -127,6 +128,7 @@ func TestLockerRetryDoesNotOvertakeCleanup(t *testing.T) {
 
 // The cleanup after an outage lets another process repeat the job, but does not undo a later run.
 func TestLockerCleansUpOnlyItsOwnRunAfterOutage(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	for _, laterRun := range []bool{false, true} {
 		onNodeAndRemote(t, fmt.Sprint("later run ", laterRun), func(t *testing.T, cell *chubbytest.Cell, c *chubby.Client, cutOff func()) {
 			_, err := runReport(t.Context(), c, 23*time.Hour, func(ctx context.Context) error {

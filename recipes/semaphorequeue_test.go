@@ -12,11 +12,13 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 	"github.com/chubbygo/chubby/recipes"
 )
 
 // A semaphore with more workers than permits keeps most permits in use, and starves no worker.
 func TestSemaphoreQueueKeepsPermitsInUse(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	for _, workers := range []int{24, 80} {
 		t.Run(strconv.Itoa(workers)+" workers", func(t *testing.T) {
 			inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // The benchmark that measures how a cell slows down as keys and sessions accumulate runs to
@@ -39,6 +41,7 @@ func TestReportMarksCostsThatGrowFasterThanLogarithm(t *testing.T) {
 
 // The benchmark of elections prints the costs of each size, with and without Priority.
 func TestElectionsAreMeasuredInBothModes(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	var out strings.Builder
 	if err := (electionPlan{sizes: []int{3}, limit: 5 * time.Minute}).run(t.Context(), &out); err != nil {
 		t.Fatal(err)

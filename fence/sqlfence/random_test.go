@@ -18,6 +18,7 @@ import (
 	"github.com/chubbygo/chubby/fence"
 	"github.com/chubbygo/chubby/fence/sqlfence"
 	"github.com/chubbygo/chubby/internal/test/fakesql"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 var (
@@ -33,7 +34,11 @@ var (
 //  3. Connections, goroutines and waiters in the server stay bounded.
 //  4. Calls that begin 10 s after the disturbance succeed, unless a documented limit applies.
 func TestDoKeepsRulesUnderRandomLoads(t *testing.T) {
-	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
+	count := *seeds
+	if !slow.Enabled() {
+		count = min(count, 3*len(disturbances))
+	}
+	for seed := *firstSeed; seed < *firstSeed+count; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(uint64(seed), 0))
 			plan := drawPlan(random, disturbances[seed%len(disturbances)])

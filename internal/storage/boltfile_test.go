@@ -155,6 +155,7 @@ func freelistOf(t *testing.T, path string) uint64 {
 
 // TestBoltFreelist puts pages that are in use into a list of free pages, one after the other.
 func TestBoltFreelist(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	p := places(t)["dir"]
 	s := p.founded(t)

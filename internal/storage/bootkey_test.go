@@ -3,10 +3,13 @@ package storage
 import (
 	"strings"
 	"testing"
+
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // A flipped bit in the key of the boot record reopens no node that may lack acknowledged entries.
 func TestFlipInBootKeyIsRefused(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	for name, loseEntries := range map[string]func(*testing.T, *place) *place{
 		"marked as lost": func(t *testing.T, p *place) *place {

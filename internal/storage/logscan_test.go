@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/chubbygo/chubby/internal/base/fault"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // closedLog returns a closed directory with the entries 1 to last, and a snapshot of half of them.
@@ -62,6 +63,7 @@ func (p *place) damageStoredEntry(t *testing.T, index uint64) {
 
 // Open finds one changed bit anywhere in log.db's entries, and tolerates it only behind the snapshot.
 func TestOpenFindsDamageInAnyPartOfLog(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	const last = 400
 	for _, c := range []struct{ damaged, wantFirst uint64 }{{2, 3}, {199, 200}, {200, 0}, {201, 0}, {last, 0}} {
 		p := closedLog(t, last)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/chubbygo/chubby/internal/base/fault"
 	"github.com/chubbygo/chubby/internal/test/iotrace"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // refusedCall is a system call that the file system of a data directory refuses.
@@ -24,6 +25,7 @@ type refusedCall struct {
 
 // Open syncs snap.db, which may be a fresh copy, but needs no right to write to it.
 func TestOpenSyncsCopiedSnapshot(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	isSync := func(c *iotrace.Call) bool { return c.Op == iotrace.Sync && filepath.Base(c.Path) == snapFileName }
 	isSyncOrWrite := func(c *iotrace.Call) bool { return isSync(c) || c.Writable && filepath.Base(c.Path) == snapFileName }

@@ -10,11 +10,13 @@ import (
 	"testing"
 
 	"github.com/chubbygo/chubby/internal/test/iotrace"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // Open tolerates a parent directory that cannot be synced, but neither an I/O error nor a failed sync
 // of the data directory or its files.
 func TestOpenToleratesOnlyParentsThatCannotBeSynced(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	// Each case has a directory, named by its index, in which the store is at parent/data.
 	cases := []struct {

@@ -16,6 +16,7 @@ import (
 	"github.com/chubbygo/chubby/internal/base/fault"
 	"github.com/chubbygo/chubby/internal/base/sum"
 	"github.com/chubbygo/chubby/internal/test/iotrace"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // inOneFile changes snap.db in place, as earlier releases do, which keep all snapshots in that
@@ -233,6 +234,7 @@ func trySnapshot(s *Store, index uint64) error {
 
 // A power cut never loses a node's newest completed snapshot, even after a failed fsync.
 func TestCompletedSnapshotsSurvivePowerCuts(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("opens a great many directories")

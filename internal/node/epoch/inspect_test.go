@@ -10,6 +10,7 @@ import (
 
 	"github.com/chubbygo/chubby/internal/base/fault"
 	"github.com/chubbygo/chubby/internal/storage"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // Inspect returns the members from a stopped node's directory without changing it, and refuses a
@@ -39,6 +40,7 @@ func TestInspectListsMembersWithoutChanges(t *testing.T) {
 // An operator can still find out which nodes belong to a cell from a node's data directory, even if
 // the Raft log there is damaged.
 func TestInspectReadsDamagedDirectory(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	// storage.Open refuses such a directory. Inspect must read it, and leave it usable for Recover.
 	for name, damage := range map[string]func(b []byte){
 		"one of bolt's two first pages": func(b []byte) { clear(b[:4096]) },

@@ -12,6 +12,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // agingWrites is a number of single writes that is enough for one early snapshot, but not for two.
@@ -68,6 +69,7 @@ func TestNewMemberGetsEarlySnapshot(t *testing.T) {
 // Commands that fail must be replayed too, so they lead to an early snapshot, although they change
 // nothing and share their log entries.
 func TestFailedCommandsCauseEarlySnapshot(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
@@ -169,6 +171,7 @@ func TestEarlySnapshotWaitsAfterSlowSnapshot(t *testing.T) {
 // A member that is cut off while the cell takes many writes catches up from the log, so its watch
 // continues and delivers the change that it has missed.
 func TestWatchContinuesAfterPartitionUnderWrites(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	for _, c := range []struct {
@@ -225,6 +228,7 @@ func TestWatchContinuesAfterPartitionUnderWrites(t *testing.T) {
 // A distant replica joins a cell without disks, although the Raft leader replaces its snapshot
 // faster than it can open a connection to that replica.
 func TestDistantReplicaJoinsUnderHeavyWrites(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {

@@ -83,6 +83,7 @@ const (
 // One follower of three has another state. It stops, the others go on, and it comes back as a new
 // member.
 func TestAuditFollower(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -158,6 +159,7 @@ func TestAuditSplit(t *testing.T) {
 
 // Two of three differ while the third is down. It decides if it comes back in time; else both stop.
 func TestAuditWithoutThird(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	for _, back := range []bool{true, false} {
@@ -191,6 +193,7 @@ func TestAuditWithoutThird(t *testing.T) {
 // A nonvoter is not asked for its opinion, but must have the voters' state all the same. A voter that
 // does not respond to the question stops nobody.
 func TestAuditOthers(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

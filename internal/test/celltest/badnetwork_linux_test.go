@@ -12,6 +12,7 @@ import (
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/internal/test/memnet"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // narrowTCP is a narrow network whose connections have TCP_INFO, as on Linux. An end that has lost
@@ -141,6 +142,7 @@ func TestMTUBlackHoleIsRelayedOnLinux(t *testing.T) {
 // A new Raft leader does not blame the network when the disks of all its followers hang, even if
 // its connections are reset meanwhile.
 func TestLeaderStaysWhileDisksOfFollowersHang(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	// With these timeouts, a connection that receives nothing ends after about 14 s.

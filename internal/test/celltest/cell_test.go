@@ -17,6 +17,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // TestMain lets the heap grow. Cells that have ended are garbage, and to collect them less often
@@ -262,6 +263,7 @@ func TestFastGet(t *testing.T) {
 // up, over a network that is slow in one direction and fast in the other by turns, and a follower's
 // memory is compared with what they had been told.
 func TestFastGetAge(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

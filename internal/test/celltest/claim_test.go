@@ -11,6 +11,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/internal/test/memnet"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // volumeCell has nodes with real directories, on addresses that are not loopback.
@@ -125,6 +126,9 @@ func TestEmptyFirstNodeHeedsMember(t *testing.T) {
 		{"nonvoter", "root", []string{"m1"}, true, 0},
 		{"nonvoter, after a minute", "root", []string{"m1"}, true, time.Minute},
 	} {
+		if !slow.Enabled() && c.name != "Raft leader" {
+			continue
+		}
 		t.Run(c.name, func(t *testing.T) {
 			withVolumeCell(t, []string{"a"}, func(t *testing.T, cell *volumeCell) {
 				for _, id := range c.others {
@@ -160,6 +164,7 @@ func TestEmptyPeersHeedClient(t *testing.T) {
 
 // A client of the old cell does not prevent the starts that an operator wants.
 func TestClaimOfClientAllowsDeliberateStart(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	for name, start := range map[string]func(*testing.T, *volumeCell, *chubby.Client){
 		"the client is closed": func(_ *testing.T, c *volumeCell, client *chubby.Client) {

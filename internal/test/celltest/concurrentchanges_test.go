@@ -9,6 +9,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // Concurrent RemoveMember and AddVoter calls on different members all succeed, even while a new
@@ -44,6 +45,7 @@ func TestConcurrentMembershipChangesAllSucceed(t *testing.T) {
 // RemoveMember, AddVoter and TransferLeadership wait for a pending membership change and then
 // succeed, whether or not they are called on the Raft leader.
 func TestMembershipChangeWaitsForPendingChange(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	for name, change := range map[string]func(ctx context.Context, n *chubby.Node) error{

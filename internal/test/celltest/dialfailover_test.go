@@ -14,6 +14,7 @@ import (
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/internal/test/memnet"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // When a follower stays connected to the Raft leader but falls behind because its disk stalls, a
@@ -162,6 +163,7 @@ func (d dialCount) Dial(ctx context.Context, addr string) (net.Conn, error) {
 // To avoid flooding a cell that has just restarted, each client reconnects to only one node at
 // first.
 func TestClientsReconnectToOneMemberFirst(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -208,6 +210,7 @@ func TestClientsReconnectToOneMemberFirst(t *testing.T) {
 // When the only node that a client is connected to freezes, the client connects to another node in
 // time to keep its lock.
 func TestClientRedialsWhenItsOnlyMemberFreezes(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		const clients = 20

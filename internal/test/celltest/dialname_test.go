@@ -8,11 +8,13 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/internal/test/memnet"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // A remote client that dials one DNS name keeps its lock when any member is partitioned,
 // unreachable or replaced, even with a lease of only two seconds.
 func TestClientWithOneDNSNameKeepsLockOnFailover(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

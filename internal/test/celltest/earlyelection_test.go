@@ -8,6 +8,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 func detectsCrashes(o *chubby.Options) { o.ReleaseOnCrash = true }
@@ -100,6 +101,7 @@ func timeFailoverWithTwoProofs(t *testing.T, cell *chubbytest.Cell, lead time.Du
 
 // Two followers that have a proof need only one election, whichever of them gets its proof first.
 func TestEarlyCandidatesDoNotSplitVotes(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	for lead := time.Duration(0); lead <= 24*time.Millisecond; lead += 4 * time.Millisecond {
 		inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -128,6 +130,7 @@ func TestSupportersFollowCandidateThatGivesUp(t *testing.T) {
 
 // False proofs about every Raft leader cost at most one election for each voter, and no lock.
 func TestFalseProofsCauseNoStreamOfElections(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		fastNetwork(cell)

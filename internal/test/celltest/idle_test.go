@@ -12,6 +12,7 @@ import (
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/internal/test/memnet"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // traffic counts the dials of a cell's nodes, and the messages in both directions.
@@ -142,6 +143,7 @@ func TestPromotedNonvoterGetsEveryHeartbeat(t *testing.T) {
 // A holder on an idle nonvoter keeps its lock when its connection to the Raft leader breaks, at any
 // time between two renewals. A short lease needs the full rate of heartbeats for that.
 func TestIdleNonvoterKeepsLockThroughRelay(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	for _, lease := range []time.Duration{5500 * time.Millisecond, 10 * time.Second} {
 		for phase := range time.Duration(4) {

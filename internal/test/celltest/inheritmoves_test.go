@@ -9,6 +9,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // The tests in this file check that Raft elections do not keep a dead holder's lock held. The tests
@@ -72,6 +73,7 @@ var elections = map[string]func(*chubbytest.Cell){
 // A crashed process loses its lock on time, even if pauses, handovers or clean restarts change the
 // Raft leader every few seconds.
 func TestElectionsRenewNoLease(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	for name, elect := range elections {
 		t.Run(name, func(t *testing.T) {

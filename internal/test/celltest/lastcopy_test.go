@@ -59,6 +59,7 @@ func TestClosingSurvivorPassesKeysOn(t *testing.T) {
 
 // Restarts that do not wait for readiness keep the keys, in near and in distant cells.
 func TestRestartsWithoutReadinessKeepKeys(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	for _, c := range []struct{ pause, delay time.Duration }{
 		{0, 0}, {0, 20 * time.Millisecond}, {100 * time.Millisecond, 20 * time.Millisecond}, {time.Second, 0},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 	"github.com/chubbygo/chubby/recipes"
 )
 
@@ -86,6 +87,7 @@ func TestFailingLeadersKeepKeys(t *testing.T) {
 
 // Shards calls RunLeader while its program drains after an error, which does not make that replica an heir.
 func TestFailingLeadersWithShardsKeepKeys(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	for first := range 3 {
 		synctest.Test(t, func(t *testing.T) {
@@ -144,6 +146,7 @@ func TestSecondFailureMakesNoHeir(t *testing.T) {
 
 // The last replica returns its error when its context ends, when it is closed, and after 6 minutes.
 func TestLastFailureIsHeldBackForLimitedTime(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	for end, want := range map[string]time.Duration{"context": 10 * time.Second, "Close": 10 * time.Second, "limit": 6 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {

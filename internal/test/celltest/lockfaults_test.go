@@ -10,6 +10,7 @@ import (
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/fence"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // Exact schedules of faults around locks, each for one rule that a shorter implementation would
@@ -18,6 +19,7 @@ import (
 // With clocks that are wrong by all that is allowed, in every combination, an isolated holder knows
 // before the lock goes to another, and the lock goes to another within the bound.
 func TestClockRates(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	const lease, most = 12 * time.Second, 10_000

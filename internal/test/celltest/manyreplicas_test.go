@@ -15,6 +15,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/internal/test/memnet"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 var startReplicas = flag.Int("start-replicas", 10, "the number of replicas in TestManyReplicasStartedTogetherJoinOneCell")
@@ -74,6 +75,7 @@ func TestManyReplicasStartedTogetherJoinOneCell(t *testing.T) {
 // When the member list is full, a new replica gets a one-line error that names the limit, and joins
 // once another member has left.
 func TestFullCellRefusesReplicaWithOneLineError(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New()
@@ -122,6 +124,7 @@ func TestFullCellRefusesReplicaWithOneLineError(t *testing.T) {
 // Only the voters of an idle cell poll its members in search of a second cell. A nonvoter polls too
 // when the DNS name has an address that belongs to no member.
 func TestIdleReplicasLeavePollsToVoters(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		network, hosts := memnet.New(), strings.Fields("a b c d e f g h")

@@ -18,6 +18,7 @@ import (
 	"github.com/chubbygo/chubby/internal/base/memdisk"
 	"github.com/chubbygo/chubby/internal/hook"
 	"github.com/chubbygo/chubby/internal/test/memnet"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // load writes on a node until it is told to stop, and remembers what was acknowledged.
@@ -154,6 +155,7 @@ func wantRemoved(t *testing.T, n *chubby.Node) {
 // who go, while it is written to. Nothing that was acknowledged is lost, and no session of those
 // that stay.
 func TestGrowAndShrinkUnderLoad(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		l := newLoad(t)
@@ -196,6 +198,7 @@ func TestGrowAndShrinkUnderLoad(t *testing.T) {
 // All three first members are replaced, one after the other, under load. No write is lost, and a
 // session on a node that stays, with its lock, lives through all of it.
 func TestRollingReplacement(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -233,6 +236,7 @@ func TestRollingReplacement(t *testing.T) {
 // Who was taken in a moment ago has not been silent for as long as the cell leader leads: an alarm
 // would stand on that.
 func TestNewMemberIsNotSilent(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -584,6 +588,7 @@ func TestJoinIsRetried(t *testing.T) {
 
 // While one change is under way another one is refused, with what it waits for.
 func TestOneChangeAtATime(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // liveHeapMiB measures the whole process, so its callers must not be parallel tests.
@@ -72,6 +73,7 @@ func TestReceivedSnapshotInMemorySharesState(t *testing.T) {
 
 // A node without Dir drops deleted keys from its snapshot and its log, without further writes.
 func TestDeletingKeysShrinksSnapshotInMemory(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	for _, maxLogBytes := range []int64{0, 1 << 20} {
 		inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {

@@ -11,6 +11,7 @@ import (
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/internal/hook"
 	"github.com/chubbygo/chubby/internal/test/memnet"
+	"github.com/chubbygo/chubby/internal/test/slow"
 	"github.com/chubbygo/chubby/internal/transport"
 )
 
@@ -110,6 +111,7 @@ func (w wildcard) Addr() net.Addr { return memnet.Addr("[::]:" + w.port) }
 // A node without ID or Advertise takes the host name as its ID, and finds its own address through
 // the DNS name in Join.
 func TestNodeFindsOwnIDAndAddressOverTCP(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	host, err := os.Hostname()
 	if err != nil {

@@ -79,6 +79,7 @@ func TestBurst(t *testing.T) {
 // Writes that come through a follower wait behind the leader's own. When many large ones come on
 // both, those of the follower are not to get the crumbs.
 func TestFollowersShare(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
@@ -286,6 +287,7 @@ func TestOverload(t *testing.T) {
 // Who has his answer has given up his place: one call after the other is never too much, on the
 // cell leader and elsewhere.
 func TestOneAfterTheOther(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		for i, n := range cell.Nodes() {

@@ -13,11 +13,13 @@ import (
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/internal/frontend/health"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // A cell keeps its quorum while an operator replaces all three machines one by one, waiting each
 // time until the new node is ready and the cell reports HEALTHY.
 func TestReplacingMachinesOneByOneKeepsQuorum(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cell := chubbytest.NewCell(t, 3, calm, func(o *chubby.Options) { o.AutoReplace = 12 * time.Second })
@@ -59,6 +61,7 @@ func TestReplacingMachinesOneByOneKeepsQuorum(t *testing.T) {
 // After a node loses its disk, the health check does not call the cell healthy until the node's
 // replacement has become a Raft voter.
 func TestCellIsNotHealthyUntilReplacementVotes(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -89,6 +92,7 @@ func TestCellIsNotHealthyUntilReplacementVotes(t *testing.T) {
 // A remote client's ReplaceMember waits for the replacement node to start, even across a Raft
 // leader change.
 func TestRemoteClientReplacesMember(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

@@ -11,6 +11,7 @@ import (
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/internal/hook"
 	"github.com/chubbygo/chubby/internal/test/memnet"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // replicaSet is a cell without disks whose replicas find each other by one DNS name. With the
@@ -180,6 +181,7 @@ func TestCrashingNewReplicasCannotBreakQuorum(t *testing.T) {
 // A change of Raft leader neither shortens nor restarts the 10 s that a new replica must run before
 // it reports ready.
 func TestNewReplicaIsReadyAfterRunningTenSeconds(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	// The wait proves that the replica is stable.
@@ -257,6 +259,7 @@ func TestUnreachableVoterLosesVoteToNewReplica(t *testing.T) {
 // A node that was demoted to a nonvoter for being unreachable becomes a Raft voter again when it
 // reconnects.
 func TestDemotedVoterVotesAgain(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, old := runReplicas(t, 3)
@@ -286,6 +289,7 @@ func TestDemotedVoterVotesAgain(t *testing.T) {
 // When eight of ten replicas, including all voters, shut down at once, the two remaining replicas
 // become voters and keep the data.
 func TestClosingAllVotersPassesVotesToNonvoters(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -11,12 +11,14 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // A queue of thousands, spread over the nodes, is served in the order of asking. A hand-over is one
 // log entry, the release that makes it; one from the middle that gives up is one more, and the
 // others do not notice.
 func TestLongQueueOfCalls(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	waiters, step := 1200, 100
@@ -87,6 +89,7 @@ func heap() uint64 {
 // Thousands of sessions, most of them on one node, with many locks, live through the loss of the
 // cell leader. With -long they are more than the 8,190 that fit into one frame of a KeepAlive.
 func TestFailoverWithManySessions(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	sessions, each := 1000, 3

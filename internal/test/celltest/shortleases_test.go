@@ -11,6 +11,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // clientUplink connects remote clients to the cell. A failure closes their connections.
@@ -85,6 +86,7 @@ func wantLocksKept(t *testing.T, locks []*chubby.Lock) {
 // Clients with 2 s leases still hold their locks after a 4.5 s network outage that takes down the
 // whole cell.
 func TestShortLeaseHolderReconnectsInTime(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	// One member stays unusable after the outage. A client that spent too long trying that member
 	// would miss the time to renew its lease.

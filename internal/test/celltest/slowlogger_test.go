@@ -10,6 +10,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // hungLog is a log handler that blocks until release is closed.
@@ -70,6 +71,7 @@ func TestLockContextIsCancelledWhileLoggerHangs(t *testing.T) {
 // An application logger that blocks forever does not prevent Raft elections, writes or the shutdown
 // of a node.
 func TestCellWorksWhileLoggersHang(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/internal/hook"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // slowNames is a network whose DNS lookups take 5 s while slow is set.
@@ -27,6 +28,7 @@ func (n slowNames) LookupHost(ctx context.Context, host string) (hook.Hosts, err
 // A follower that is cut off from the Raft leader completes a write through another node within 12
 // s, even if every DNS lookup takes 5 s.
 func TestRelayDoesNotWaitForSlowDNS(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	var slow atomic.Bool
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

@@ -186,6 +186,7 @@ func TestNoSpaceHandsOver(t *testing.T) {
 
 // A voter with room that is behind does not get the leadership before it has caught up.
 func TestNoSpaceWaitsForTheLagging(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

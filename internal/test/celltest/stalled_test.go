@@ -14,6 +14,7 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/internal/frontend/health"
 	"github.com/chubbygo/chubby/internal/test/memnet"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // stallCell is a cell of three with callers in the background, whose status a test watches.
@@ -118,6 +119,7 @@ func (c *stallCell) awaitState(want health.State, limit time.Duration) health.Re
 // A follower whose writes do not reach the Raft leader makes the cell DEGRADED until the network is
 // repaired, whatever the callers' deadlines are, and nothing else changes.
 func TestFailingWritesDegradeStatus(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	for _, timeout := range []time.Duration{0, 100 * time.Millisecond, 2 * time.Second, 10 * time.Second} {
@@ -179,6 +181,7 @@ func TestVoterWithoutLogDegradesStatus(t *testing.T) {
 // With a wrong MTU on all hosts, one Raft leader after the other steps down, and the members still
 // report that their writes fail.
 func TestRepeatedElectionsDoNotHideStall(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	inStallCell(t, 0, func(c *stallCell) {
@@ -202,6 +205,7 @@ func TestRepeatedElectionsDoNotHideStall(t *testing.T) {
 
 // If both followers have slow disks, the status names the disks, and not the Raft leader's host.
 func TestSlowDisksOfFollowersExplainStall(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	inStallCell(t, 0, func(c *stallCell) {
@@ -360,6 +364,9 @@ func TestOrdinaryDelaysAreNoStall(t *testing.T) {
 		{"short deadlines with a long heartbeat", 2 * time.Second, far(500*time.Millisecond, 0)},
 		{"slow disks in a distant cell", 0, far(time.Second, 300*time.Millisecond)},
 	} {
+		if !slow.Enabled() && test.name != "election" {
+			continue
+		}
 		t.Run(test.name, func(t *testing.T) {
 			inStallCell(t, test.heartbeat, func(c *stallCell) {
 				test.run(c)

@@ -13,6 +13,7 @@ import (
 	"github.com/chubbygo/chubby/internal/hook"
 	"github.com/chubbygo/chubby/internal/protocol/cure"
 	"github.com/chubbygo/chubby/internal/test/memnet"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // openOn opens a node at host:1, and closes it at the end of the test.
@@ -54,6 +55,7 @@ func TestProbeDuringOpen(t *testing.T) {
 // Nodes that wait for each other because their credentials differ say so, and do not report each
 // other as absent.
 func TestStatusNamesNodeWithOtherCredentials(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	secret, other := []byte(strings.Repeat("s", 32)), []byte(strings.Repeat("o", 32))
 	both := []string{"a:1", "b:1"}

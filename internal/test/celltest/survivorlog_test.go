@@ -7,6 +7,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // These tests cover the entries that a survivor has stored, but does not know to be committed.
@@ -47,6 +48,7 @@ func loseCellAfter(t *testing.T, n int, last, check func(*testing.T, *chubby.Nod
 // The next cell has an acknowledged write that a survivor has only stored, even if another survivor
 // with a smaller ID has applied as much.
 func TestNewCellHasWriteThatSurvivorOnlyStored(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	for _, replicas := range []int{3, 5} {
 		loseCellAfter(t, replicas, func(t *testing.T, leader *chubby.Node) {

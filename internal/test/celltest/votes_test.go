@@ -9,6 +9,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 	"github.com/chubbygo/chubby/internal/test/writeload"
 )
 
@@ -35,6 +36,7 @@ func awaitTrue(t *testing.T, most time.Duration, what string, ok func() bool) {
 // In a cell without disks, Raft voters that were briefly unreachable get their votes back from the
 // replicas that were promoted to replace them.
 func TestReconnectedVotersRegainVotesFromReplacements(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	writeload.IdleAndBusy(t, func(t *testing.T, load writeload.Load) {
@@ -64,6 +66,7 @@ func TestReconnectedVotersRegainVotesFromReplacements(t *testing.T) {
 // A cell elects a new Raft leader even if the old Raft leader crashed halfway through a membership
 // change, leaving the nodes in disagreement about who votes.
 func TestElectionSucceedsAfterPartialDemotion(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	// Only the follower that is being demoted or removed learns of the change. The other two
 	// followers still count four voters, so they need that follower's vote for a quorum.

@@ -947,6 +947,7 @@ func TestWatchEnds(t *testing.T) {
 // Ten thousand watches of one file, a hundred of which nobody loops over, get every change of it;
 // and writes are acknowledged meanwhile as if there were none.
 func TestWatchMany(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	const many, changes = 10_000, 10
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {

@@ -6,10 +6,12 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // Remote watches that have missed nothing continue when members restart from snapshots of other keys' writes.
 func TestQuietRemoteWatchesContinueAfterRestarts(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	for _, c := range []struct {
 		name    string

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 func hasVoters(want int) func(chubby.Status) bool {
@@ -67,6 +68,7 @@ func TestPairSurvivesLeaderCrashDuringNodeSwap(t *testing.T) {
 // A cell of two nodes and an external third vote survives a second crash once a spare node has
 // automatically replaced the first crashed node.
 func TestPairKeepsWitnessWhenSpareReplacesNode(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	// The witness must keep its vote through the replacement, or the spare could not continue alone.
 	t.Parallel()
 	for at := time.Duration(0); at < 200*time.Millisecond; at += 70 * time.Millisecond {
@@ -145,6 +147,7 @@ func TestThirdNodeIsUnreadyWhileLeaderRunsAlone(t *testing.T) {
 // When a cell grows from two nodes to three, the third node reports ready only once the cell can
 // survive a crash of the Raft leader.
 func TestThirdNodeIsUnreadyWhileWitnessIsOutdated(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	// Because the store refuses writes, the witness cannot record that the follower has caught up
 	// after the partition, and so would not vote for the follower.
 	for at := time.Duration(0); at < 200*time.Millisecond; at += 70 * time.Millisecond {

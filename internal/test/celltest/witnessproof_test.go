@@ -12,6 +12,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // oddStore is a witness store for which each test supplies its own Swap.
@@ -73,6 +74,7 @@ func wantRefused(t *testing.T, w chubby.WitnessStatus) {
 // After finding that an external store lacks atomic compare-and-swap, a two-node cell refuses to
 // use the store as a tie-breaker until a node restarts.
 func TestNonAtomicWitnessStoreIsRefusedUntilRestart(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	// The node that has to restart is the node that tested the store.
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // gatedRegister is a witness store whose requests first call a gate function, and fail if the gate
@@ -112,6 +113,7 @@ func awaitTolerance(t *testing.T, leader *chubby.Node, timeout time.Duration) {
 // In a two-node cell with a working external tie-breaker, a follower that reports ready can take
 // over even if the Raft leader crashes the next instant.
 func TestReadyPairSurvivesImmediateLeaderCrash(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	promises := map[string]func(t *testing.T, p testPair){
 		"WaitReady": func(t *testing.T, p testPair) { awaitReady(t, p.Node(p.other)) },
@@ -229,6 +231,7 @@ func TestRollingUpdateAddsWitness(t *testing.T) {
 // In a two-node cell that uses an external store as a tie-breaker, a node's status shows an error
 // if the store denies that node write access.
 func TestNodeReportsMissingWriteAccessToWitness(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	for _, restart := range []bool{true, false} {
@@ -292,6 +295,7 @@ func TestPairRegainsToleranceWithSlowDiskUnderLoad(t *testing.T) {
 // A follower that restarts every 70 s is not mistaken for a flapping node, which would delay the
 // cell's return to fault tolerance.
 func TestRareRestartsDoNotCountAsFlapping(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	inPair(t, func(t *testing.T, p testPair) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // standbyRegister is a witness store with a synchronous standby. While the standby is cut off, the
@@ -69,6 +70,7 @@ func awaitRollbackNoticed(t *testing.T, n *chubby.Node) {
 // A pair whose store shows writes but confirms none reports trouble and tolerates no failure, until
 // the store has failed over.
 func TestWitnessThatConfirmsNoWriteIsReportedUntilFailover(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	inPairWithStandby(t, func(t *testing.T, cell *chubbytest.Cell, store *standbyRegister) {
 		leader := cell.Leader()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // zoneLayout has one letter per node: the name of the node's zone.
@@ -137,6 +138,7 @@ func TestCellWithDisksDoesNotRebalanceVotesAcrossZones(t *testing.T) {
 // Two joining replicas that are due to become Raft voters do not both report ready until at least
 // one has been promoted.
 func TestReplicasJoiningTwoZonesGainVoteBeforeBothAreReady(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	// The cell limits the voters per zone, so that it survives the loss of any zone. One new
 	// replica alone may not vote, but two in different zones raise the limit from one voter to two.
@@ -159,6 +161,7 @@ func TestReplicasJoiningTwoZonesGainVoteBeforeBothAreReady(t *testing.T) {
 // Spreading Raft votes over availability zones does not cost a cell its quorum when a rolling
 // update puts every new replica in the same zone.
 func TestRollingUpdateIntoOneZoneKeepsQuorum(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	// Five replicas vote at first. Zone a has all the votes that it may have, so the cell cannot
@@ -214,6 +217,7 @@ func TestReplicaInFullZoneWaitsForDemotionOfDeadVoters(t *testing.T) {
 // A cell that runs in one availability zone keeps its data when a rolling update adds two replicas
 // in other zones, and both crash soon after they start.
 func TestCrashingReplicasInNewZonesKeepQuorum(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	const zones zoneLayout = "aaaaa" + "bc"

@@ -35,6 +35,9 @@ func TestAddrFileFollowsRollingUpdate(t *testing.T) {
 // New replicas whose file may hide a running cell wait, and say why.
 func TestIncompleteAddrFileMakesNoSecondCell(t *testing.T) {
 	for cause, end := range map[string]string{"last line": "", "line 4": "10.0.0.1\n# EOF", "no such host": "gone:1\n# EOF"} {
+		if !slow.Enabled() && cause != "last line" {
+			continue
+		}
 		t.Run(cause, func(t *testing.T) {
 			withFleet(t, func(f *fleet) {
 				f.net.Name("gone")
@@ -55,6 +58,7 @@ func TestIncompleteAddrFileMakesNoSecondCell(t *testing.T) {
 
 // Replicas that restart with outdated files accept the calls of newer replicas, whose files have other paths.
 func TestOutdatedAddrFileMakesNoSecondCell(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	withFleet(t, func(f *fleet) {
 		f.list(1, 2, 3)
 		f.bootstrap(1, 2, 3)

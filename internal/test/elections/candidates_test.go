@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 func (s *stage) wantCandidates(want string) {
@@ -85,6 +86,7 @@ func TestPreemptedLeaderKeepsLockUntilItReturns(t *testing.T) {
 // A replica that calls RunLeader can still become the application's leader when it lacks permission
 // to read the other replicas' priorities.
 func TestPriorityNeedsReadPermission(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	// The replica also logs, once, that its own Priority has no effect.
 	run(t, "", 3, withDir, func(s *stage) {
 		c, ctx := s.Cell.Node(0), s.Context()

@@ -13,6 +13,7 @@ import (
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/internal/session"
+	"github.com/chubbygo/chubby/internal/test/slow"
 	"github.com/chubbygo/chubby/recipes"
 )
 
@@ -99,6 +100,9 @@ func TestCloseWaitsForWork(t *testing.T) {
 	} {
 		for _, holder := range []string{"node", "remote client"} {
 			for _, drain := range []time.Duration{0, 4900 * time.Millisecond, 7 * time.Second} {
+				if !slow.Enabled() && (holder != "node" || drain != 4900*time.Millisecond) {
+					continue
+				}
 				bubble(t, fmt.Sprintf("%s on a %s drains for %v", name, holder, drain), func(t *testing.T) {
 					cell, d := chubbytest.NewCell(t, 3), &drainer{drain: drain}
 					client := cell.Node(0).Client
@@ -221,6 +225,7 @@ func TestCloseAfterWatchdog(t *testing.T) {
 
 // Replicas without disks still leave their cell after waiting for a function, so the last replica keeps the keys.
 func TestReplicasLeaveCellAfterWaitingForWork(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	for _, drain := range []time.Duration{2 * time.Second, 4500 * time.Millisecond, 20 * time.Second} {
 		for _, closed := range []int{1, 2} {
 			bubble(t, fmt.Sprintf("%d of 3 drain for %v", closed, drain), func(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // injectSnapshotErrors makes a node's snapshots fail while withoutInodes names the node.
@@ -98,6 +99,7 @@ func (c thinConn) Write(p []byte) (written int, err error) {
 
 // A voter does not count as stalled while its snapshot progresses, although the transfer takes over a minute.
 func TestSlowSnapshotRaisesNoAlarm(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var thin atomic.Value

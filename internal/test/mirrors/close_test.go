@@ -10,6 +10,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/internal/test/memmirror"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // memWitness is a chubby.Witness.
@@ -109,6 +110,7 @@ func TestWaitingReplicasAwaitLongLastSave(t *testing.T) {
 
 // The store refuses the copy, which only the Raft leader has tried to write. Quick restarts still pass the keys on.
 func TestMirrorThatIsBehindReplacesNoHeir(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	for first := range 3 {
 		inBubble(t, first, func(t *testing.T) {
 			link := newLink()

@@ -10,11 +10,13 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby/internal/test/memmirror"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // A failover that no call notices may bring back any earlier state of the store just before a swap. Each swap of the
 // copy or a piece leaves a whole copy in each such state in which it would succeed. Without a failover, all is whole.
 func TestFailoverBeforeAnySwapLeavesCopyWhole(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := startTiny(t, 1)
 		past, copies := []memmirror.Values{c.link.Store.Values()}, map[string]bool{}
@@ -121,6 +123,7 @@ func (c *tenants) wantWholeAfterEachWrite() {
 
 // The changes of a Raft leader arrive after its crash, when the next leader has written a piece. Their own piece is still there.
 func TestLateChangesFindTheirPiece(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := startTiny(t, 3)
 		deliver := holdWrites(t, c.link.Link, "changes")

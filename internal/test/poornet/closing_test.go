@@ -117,6 +117,7 @@ func TestDistantRaftLeaderHandsOverWhenClosed(t *testing.T) {
 
 // Voters without disks that close together leave a quorum behind, although another voter has just frozen.
 func TestClosingVotersLeaveQuorumBesideFrozenVoter(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	for members, frozenFor := range map[int]time.Duration{4: 100 * time.Millisecond, 5: 0} {
 		runCase(t, fmt.Sprint(members, " replicas"), func(t *testing.T) {
 			cell, order := newOrderedCell(t, members, time.Millisecond, withoutDisks)

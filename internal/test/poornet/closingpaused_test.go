@@ -35,6 +35,7 @@ func newCellWithSessions(t *testing.T, voters int, option func(*chubby.Options))
 
 // When three of six voters without disks are closed while the other three pause, the cell keeps its keys.
 func TestClosingHalfOfVotersBesidePausedHalfKeepsCell(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	synctest.Test(t, func(t *testing.T) {
 		cell, order := newCellWithSessions(t, 6, withoutDisks)
 		for _, i := range order[3:] {

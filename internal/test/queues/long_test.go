@@ -161,6 +161,7 @@ func TestLongQueueServesEveryCaller(t *testing.T) {
 
 // A client whose only member lags far behind still gets its write through, as one request.
 func TestLongQueueServesClientOfLaggingMember(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	withLongQueue(t, func(t *testing.T, q *longQueue) {
 		client := q.dialOnly(q.follower, 0)
 		q.fill(12 * time.Second)
@@ -317,6 +318,7 @@ func TestProlongedOpeningDoesNotExtendLease(t *testing.T) {
 
 // Many openings that end together return their sessions quickly, although a member takes only a few renewals at once.
 func TestProlongedOpeningsKeepTheirSessions(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	for _, oneWay := range []time.Duration{time.Millisecond / 2, 35 * time.Millisecond} {
 		t.Run(fmt.Sprint("round trip ", 2*oneWay), func(t *testing.T) {
 			withLongQueue(t, func(t *testing.T, q *longQueue) {
@@ -375,6 +377,7 @@ func (c *faultyConn) Write(b []byte) (int, error) {
 
 // A write keeps its place in the queue if its member responds late to one contact check.
 func TestProlongedWriteSurvivesLateContactCheck(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	withLongQueue(t, func(t *testing.T, q *longQueue) {
 		home := q.Leader().Status().Members[q.leader].Addr
 		var pausedUntil atomic.Int64

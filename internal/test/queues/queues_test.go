@@ -91,8 +91,8 @@ func TestEveryQueueRecovers(t *testing.T) {
 	for i, q := range queues {
 		for j, side := range []string{"member", "remote client"} {
 			for k, disturbance := range disturbances {
-				// By default, each queue meets one disturbance on each side.
-				if !slow.Enabled() && k != (i+j)%len(disturbances) {
+				// By default, each queue meets one disturbance on one side.
+				if !slow.Enabled() && (j != i%2 || k != i%len(disturbances)) {
 					continue
 				}
 				t.Run(q.name+"/"+side+"/"+disturbance.name, func(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 var (
@@ -36,7 +37,11 @@ var (
 // that were stored at a moment when it might read them.
 func TestRandomWriterGainsNothing(t *testing.T) {
 	learned := 0
-	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
+	count := *seeds
+	if !slow.Enabled() {
+		count = min(count, 2)
+	}
+	for seed := *firstSeed; seed < *firstSeed+count; seed++ {
 		runCase(t, fmt.Sprint("seed=", seed), func(t *testing.T) {
 			p := newPlay(t, seed)
 			for range 400 {

@@ -16,6 +16,7 @@ import (
 	"github.com/chubbygo/chubby/chubbytest"
 	"github.com/chubbygo/chubby/internal/base/life"
 	"github.com/chubbygo/chubby/internal/frontend/serving"
+	"github.com/chubbygo/chubby/internal/test/slow"
 	"github.com/chubbygo/chubby/internal/test/stepdowns"
 	"github.com/chubbygo/chubby/recipes"
 )
@@ -25,13 +26,20 @@ var (
 	seeds = flag.Int("seeds", 0, "the number of seeds for each style; 0 covers each case")
 )
 
-func play(t *testing.T, style stepdowns.Style) {
+// play plays each case. Without the slow tests, the styles share the cases: each of them plays one
+// quarter, which the argument part selects.
+func play(t *testing.T, part int, style stepdowns.Style) {
+	if !slow.Enabled() && *seeds == 0 {
+		quarter := stepdowns.DefaultSeeds() / 4
+		stepdowns.Play(t, style, *seed+part*quarter, quarter)
+		return
+	}
 	stepdowns.Play(t, style, *seed, cmp.Or(*seeds, stepdowns.DefaultSeeds()))
 }
 
 // The work has a context that is derived from the function's, as under an errgroup.
 func TestStepDownUnderRunLeader(t *testing.T) {
-	play(t, stepdowns.Style{Run: func(ctx context.Context, r *stepdowns.Replica) {
+	play(t, 1, stepdowns.Style{Run: func(ctx context.Context, r *stepdowns.Replica) {
 		r.RunLeader(ctx, "", func(ctx context.Context, l *chubby.Leadership) error {
 			group, cancel := context.WithCancel(ctx)
 			defer cancel()
@@ -42,7 +50,7 @@ func TestStepDownUnderRunLeader(t *testing.T) {
 }
 
 func TestStepDownUnderElector(t *testing.T) {
-	play(t, stepdowns.Style{Run: func(ctx context.Context, r *stepdowns.Replica) {
+	play(t, 2, stepdowns.Style{Run: func(ctx context.Context, r *stepdowns.Replica) {
 		elector, err := recipes.NewElector(r.Client, stepdowns.Path, nil, r.Options...)
 		if err != nil {
 			r.T().Error(err)
@@ -63,7 +71,7 @@ func TestStepDownUnderElector(t *testing.T) {
 
 // The work asks for the leadership's context each time, so it continues if the leadership resumes.
 func TestStepDownUnderCampaign(t *testing.T) {
-	play(t, stepdowns.Style{NoPriority: true, Run: func(ctx context.Context, r *stepdowns.Replica) {
+	play(t, 0, stepdowns.Style{NoPriority: true, Run: func(ctx context.Context, r *stepdowns.Replica) {
 		for ctx.Err() == nil {
 			l, err := r.Client.Campaign(ctx, stepdowns.Path, nil)
 			if err != nil {
@@ -94,7 +102,7 @@ func TestStepDownUnderCampaign(t *testing.T) {
 
 // Requests arrive at both replicas, so some are forwarded.
 func TestStepDownUnderLeadWhile(t *testing.T) {
-	play(t, stepdowns.Style{Run: func(ctx context.Context, r *stepdowns.Replica) {
+	play(t, 3, stepdowns.Style{Run: func(ctx context.Context, r *stepdowns.Replica) {
 		h := chubbyhttp.ToLeader(r.Client, stepdowns.Path, http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 			r.Serve(q.Context(), chubbyhttp.Leadership(q.Context()))
 			w.WriteHeader(http.StatusNoContent)
@@ -130,7 +138,7 @@ func sendRequests(ctx context.Context, r *stepdowns.Replica, url string) {
 
 // A request over the network arrives too late to show that the gate closes before StepDown returns.
 func TestStepDownClosesGateAtOnce(t *testing.T) {
-	play(t, stepdowns.Style{Run: func(ctx context.Context, r *stepdowns.Replica) {
+	play(t, 1, stepdowns.Style{Run: func(ctx context.Context, r *stepdowns.Replica) {
 		var gate serving.Gate
 		var requests sync.WaitGroup
 		defer requests.Wait()

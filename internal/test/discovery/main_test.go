@@ -1,0 +1,12 @@
+package discovery
+
+import (
+	"testing"
+
+	"github.com/chubbygo/chubby/internal/test/slow"
+)
+
+func TestMain(m *testing.M) {
+	slow.CollectGarbageLessOften()
+	m.Run()
+}
