@@ -46,8 +46,9 @@ func parseSource(texts map[string][]byte, hidden []string) (*source, error) {
 	names := slices.Sorted(maps.Keys(texts))
 	var files []*ast.File
 	for _, name := range names {
-		// The copies cannot import package slow, so they run all their seeds.
+		// The copies cannot import package slow, so they run all their tests and seeds.
 		text := bytes.ReplaceAll(texts[name], []byte("slow.Enabled()"), []byte("true"))
+		text = bytes.ReplaceAll(text, []byte("slow.SkipUnlessEnabled(t)"), nil)
 		f, err := parser.ParseFile(s.fset, name, text, parser.SkipObjectResolution)
 		if err != nil {
 			return nil, err
