@@ -189,7 +189,7 @@ func (c *contenders) work(h *hold) {
 	if !h.mayWork() {
 		return
 	}
-	path, isFirst := h.lock.Path(), h.workedAt.IsZero()
+	path := h.lock.Path()
 	last := c.last[path]
 	c.last[path], h.workedAt = h, time.Now()
 	h.isExcused = h.isExcused || c.excuses != nil && c.excuses(h)
@@ -197,7 +197,7 @@ func (c *contenders) work(h *hold) {
 		return
 	}
 	older, newer := last, h
-	if !isFirst || h.lock.Sequencer().Compare(last.lock.Sequencer()) < 0 {
+	if h.lock.Sequencer().Compare(last.lock.Sequencer()) < 0 {
 		older, newer = h, last
 	}
 	f, isAcrossCells := c.fleet, older.lock.Sequencer().Epoch != newer.lock.Sequencer().Epoch
