@@ -271,6 +271,24 @@ func TestHeadOfEarlierCellIsNotFree(t *testing.T) {
 	})
 }
 
+// The dump of another line replaces the values under a running cell, which can then renew no head. The dump's
+// lease is shorter than the holder's, or closed. A replica that cannot reach the cell still outwaits that holder.
+func TestDumpOfAnotherLineOverlapsNoHolder(t *testing.T) {
+	for _, isClosed := range []bool{false, true} {
+		inBubble(t, isClosed, func(t *testing.T) {
+			other := startWithoutJoin(t, new(memmirror.Store), 1).fill()
+			if isClosed {
+				other.Stop(0)
+			}
+			g := startWithoutJoin(t, new(memmirror.Store), 1).fill()
+			first := g.hold(0, time.Minute, 0)
+			g.store.Restore(other.store.Values())
+			time.Sleep(3100 * time.Millisecond) // until the cell has read the head
+			startWithoutJoin(t, g.store, 1).wantLockAfter(first, 0, 90*time.Second)
+		})
+	}
+}
+
 // A remote client's cache has ended before the next cell can write.
 func TestClosedHeadOutwaitsCaches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -176,6 +176,9 @@ func (f *fleet) loseLease() {
 		f.cutFromStore(side)
 	}
 	b := f.restoreMirror()
+	if len(b.values) == 0 { // The next cell may begin another line, for which an earlier backup is no step back.
+		f.mirror.backups = nil
+	}
 	f.mirror.saved = b.saved
 	f.mirror.journal.setBack(b.journal)
 	f.awaitService(f.takeoverTime()+resumeTime, "after the store went back", f.startReplicas(1+f.rng.IntN(3)))
@@ -206,6 +209,7 @@ func (f *fleet) addAndDropJoin() {
 	f.deployVersion(closed)
 	f.mirror.backups = backups
 	f.heal()
+	f.sleep(2 * renewalTime) // The rollout has ended when the head says that no member has Join.
 	f.crashCell()
 }
 
