@@ -270,6 +270,11 @@ func (r *run) closeAllAtOnce(f Fault) bool {
 			return false
 		}
 	}
+	// Close first waits for the callers that work under a lock, and by then the quorum has gone. Such a member
+	// ends its sessions only when it starts again, which the late one does not do in time.
+	r.mu.Lock()
+	isLateAtWork := r.holding[f.Node] > 0
+	r.mu.Unlock()
 	var all sync.WaitGroup
 	for i := range r.plan.Nodes {
 		all.Go(func() { r.cell.Stop(i) })
@@ -282,6 +287,9 @@ func (r *run) closeAllAtOnce(f Fault) bool {
 	}
 	start, bound := time.Now(), r.plan.settle()
 	for i := range r.plan.Nodes {
+		if i == f.Node && isLateAtWork {
+			continue
+		}
 		l, err := r.place((f.Node+1)%r.plan.Nodes).Lock(ctx, path(i))
 		if took := time.Since(start); err != nil || took > bound {
 			r.fail("all members were closed in good order, and all but n%d started again: "+
