@@ -19,7 +19,8 @@ func fillMirror(t *testing.T, url string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	node, err := chubby.Open(chubby.Options{Mirror: m, Listen: "127.0.0.1:0"})
+	addr := freeAddr(t) // With Join, the first start does not watch the mirror for seconds.
+	node, err := chubby.Open(chubby.Options{Mirror: m, Listen: addr, Join: []string{addr}, Expect: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -204,6 +204,7 @@ func TestSuggestedRestartRestoresQuorum(t *testing.T) {
 // An operator who loses two of three nodes and their disks can rebuild the cell by following the
 // advice that the command-line tool prints.
 func TestSuggestedCommandsRecoverFromQuorumLoss(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	w := newWard(t, "web-0", "web-1", "web-2")
 	w.start("web-0", "web-1", "web-2")
 	w.sees("3 of 3 voters answer, one may fail")

@@ -30,6 +30,7 @@ func newInvocation(t *testing.T, args ...string) *invocation {
 
 // Commands that reach one member of a cell without a quorum give up after --timeout, and run nothing.
 func TestCommandsGiveUpWithOneAddressAndNoQuorum(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	o := operate(t, 2, true, listenAnywhere)
 	o.loseQuorum()

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby/internal/test/shellenv"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // TestMain lets tests start this test binary as a subprocess that acts as the chubby command-line
@@ -45,6 +46,7 @@ func TestMain(m *testing.M) {
 	if err := flag.Set("test.parallel", "4"); err != nil {
 		panic(err)
 	}
+	slow.CollectGarbageLessOften()
 	m.Run()
 }
 

@@ -14,6 +14,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 var interruptedSeed = flag.Int("interrupted.seed", 0, "chooses the sample of the tests that stop a leader during a POST")
@@ -123,6 +125,7 @@ func (c execution) ask(t *testing.T, p *pipedSite, host, event string, approved 
 // Once the handler has begun, the client gets a status that invites no retry, at whichever step the
 // leader stops, because clients and proxies repeat a request whose connection ends without a status.
 func TestStoppedLeaderInvitesNoRetry(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	const stepTime = 400 * time.Millisecond
 	forEachExecution(t, []string{"returns", "router", "cleans up", "goes on"}, func(t *testing.T, c execution) {
 		node := openNode(t)

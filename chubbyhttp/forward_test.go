@@ -21,6 +21,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // An HTTP request that a replica forwards to the application leader runs only once, even if the
@@ -259,6 +260,7 @@ func TestLeaderOfOtherElectionRefusesRequest(t *testing.T) {
 // A replica that serves HTTP under a path prefix, such as /shop/orders, can forward requests to an
 // application leader that serves without a prefix.
 func TestFollowerWithURLPrefixForwardsToLeaderWithoutPrefix(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	node := openNode(t)
 	// If the leader uses a different prefix, the request fails with 503.
 	for prefix, want := range map[string]string{"": "200 /7 x", "/shop": "503"} {

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 var interruptedAll = flag.Bool("interrupted.all", false, "interrupt responses in all combinations, not only a sample")
@@ -149,6 +150,7 @@ func (c interruption) ask(t *testing.T, p *pipedSite, host, event string) (whole
 // If the leader stops, loses its leadership or is cut off at any step of its handler, the client
 // gets the whole response, an error status or a read error.
 func TestStoppedLeaderLeavesNoResponseThatLooksWhole(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	const stepTime = 100 * time.Millisecond
 	forEachInterruption(t, func(t *testing.T, c interruption) {
 		node := openNode(t)

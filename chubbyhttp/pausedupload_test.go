@@ -34,6 +34,7 @@ func (s site) beginUpload(t *testing.T) (conn net.Conn, awaitResponse func() str
 
 // The leader's refusal reaches a client whose upload has paused.
 func TestRefusalReachesPausedUpload(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	_, awaitResponse := site{next: func(w http.ResponseWriter, r *http.Request) {
 		io.ReadFull(r.Body, make([]byte, 5))

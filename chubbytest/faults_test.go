@@ -182,6 +182,7 @@ func TestMissedFaultsAreReported(t *testing.T) {
 
 // A fault delays the write of any kind of holder beyond its lease, although replicas also make calls without the lock.
 func TestFaultsAimAtLockHolders(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	holders := map[string]func(context.Context, *process, workFunc) error{
 		"WithLock": func(ctx context.Context, p *process, work workFunc) error {
 			return p.Node.WithLock(ctx, "/job", func(ctx context.Context, l *chubby.Lock) error { return work(ctx, p, l.Sequencer()) })

@@ -80,6 +80,7 @@ func withMirror(t *testing.T, trial chubbytest.Trial, f func(*testing.T, chubbyt
 
 // A write of the lost cell's leader arrives in the next cell, and only fencing keeps it out.
 func TestCrashOfAllExposesUnfencedWrite(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	withMirror(t, under("crash of all"), func(t *testing.T, trial chubbytest.Trial) {
 		r := &register{}
 		mustFail(t, trial, r.service(shortPatience, asLeader(every(time.Second, r.write))),

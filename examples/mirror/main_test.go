@@ -15,6 +15,7 @@ import (
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/contrib/witness"
 	"github.com/chubbygo/chubby/internal/test/shellenv"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 func TestMain(m *testing.M) {
@@ -64,6 +65,7 @@ func (term *terminal) awaitNote(t *testing.T, note string) {
 
 // Two copies without any variable form one cell on loopback, and the note outlives both.
 func TestTwoCopiesFindEachOther(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	if testing.Short() {
 		t.Skip("it takes real seconds")
 	}

@@ -103,6 +103,7 @@ func TestFailedCommandsCauseEarlySnapshot(t *testing.T) {
 
 // A node with a large state takes no early snapshot that would cost more than the replay.
 func TestLargeStateDelaysEarlySnapshot(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {
 		n := cell.Leader()
@@ -145,6 +146,7 @@ func TestIdleNodeSnapshotsLongLogAfterRestart(t *testing.T) {
 // After a slow snapshot, a node delays the next early one, and then takes it although the cell is
 // idle by then.
 func TestEarlySnapshotWaitsAfterSlowSnapshot(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	var writes atomic.Int64
 	inBubble(t, 1, func(t *testing.T, cell *chubbytest.Cell) {

@@ -12,12 +12,14 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // TestDiskHeals damages the files of one member of three, again and again, while the others go on.
 // Where its Open is refused it does what the error says: the directory is removed, and the node
 // joins anew. Each time it ends with all that was acknowledged.
 func TestDiskHeals(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("real sockets and disks")

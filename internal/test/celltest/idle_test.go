@@ -221,6 +221,7 @@ func TestIdleNodeExplainsTimeouts(t *testing.T) {
 // After one FastGet, a process gets a small Age however rarely it reads. A remote client gets a small
 // Age from every member, because it may have used another member before.
 func TestAgeStaysSmallAfterFirstFastGet(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	inBubble(t, 3, func(t *testing.T, cell *chubbytest.Cell) {
 		fastNetwork(cell)

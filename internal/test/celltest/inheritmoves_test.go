@@ -116,6 +116,7 @@ func TestDeadHolderLockExpiresWithUnstableQuorum(t *testing.T) {
 // An operator can force a running client's session to expire, even while pauses, handovers or clean
 // restarts change the Raft leader every few seconds.
 func TestEndSessionCompletesDespiteElections(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	// The client keeps running, and asks each new Raft leader to renew its lease.
 	for name, elect := range elections {

@@ -74,6 +74,7 @@ func superviseThroughOutage(
 
 // An outage of the database ends one leader after another, and the keys survive.
 func TestFailingLeadersKeepKeys(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	for _, outage := range []time.Duration{2 * time.Second, time.Minute} {
 		synctest.Test(t, func(t *testing.T) {

@@ -148,6 +148,7 @@ func TestShortLeasesSurviveRepeatedOutages(t *testing.T) {
 // With the lease of 5 s that tuning.md recommends, a holder on a follower works on when its link to
 // the Raft leader is cut, at any time between two renewals.
 func TestRecommendedShortLeaseOutlastsCutLink(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	const lease, phases = 5 * time.Second, 5
 	for phase := range time.Duration(phases) {
