@@ -20,6 +20,8 @@ type Owner interface {
 	EventsApplied(events []state.Event)
 	// SnapshotInstalled is called with a state that came from a snapshot, without events.
 	SnapshotInstalled(root *state.State)
+	// Executed is called with a write that will not be sent again, before its result waits for the mirror.
+	Executed(session, seq uint64)
 }
 
 // Membership is this node's own place in the cell. *join.Joiner implements it. Its methods may be
@@ -30,6 +32,8 @@ type Membership interface {
 	WantsVote() bool
 	// NoteClaim records that a member of a cell has called this node, which is in no cell.
 	NoteClaim(by string)
+	// Bootstrap returns how this node's cell began.
+	Bootstrap() leadership.Bootstrap
 	// LastLeader returns the Raft leader that said that this node was removed, or "" if none did.
 	LastLeader() raft.ServerID
 }

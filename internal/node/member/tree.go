@@ -79,14 +79,17 @@ func (n *Node) BeginTreeRead(ctx context.Context, q wire.TreeQuery) error {
 // the node has stopped.
 func (n *Node) AwaitTreeUpdate(
 	ctx context.Context, principal string, q wire.TreeQuery, respond <-chan struct{},
-) (state.SubtreeUpdate, error) {
-	if hasTreeOfEpoch(q, n.Root()) {
-		update, err := n.awaitTreeChanges(ctx, principal, q, respond)
-		if !errors.Is(err, errChangesUnknown) {
-			return update, err
-		}
+) (update state.SubtreeUpdate, err error) {
+	if err = errChangesUnknown; hasTreeOfEpoch(q, n.Root()) {
+		update, err = n.awaitTreeChanges(ctx, principal, q, respond)
 	}
-	return n.readWholeTree(ctx, principal, q)
+	if errors.Is(err, errChangesUnknown) {
+		update, err = n.readWholeTree(ctx, principal, q)
+	}
+	if err == nil {
+		err = n.awaitRelease(ctx, update.Revision, command.ReachTree, q.Path)
+	}
+	return update, err
 }
 
 // hasTreeOfEpoch reports whether the reader has a tree whose revisions can be compared with root's.

@@ -21,7 +21,6 @@ func leasedFor(seconds time.Duration) func(*head) {
 
 func naming(credentials ...string) func(*head) { return func(h *head) { h.Credentials = credentials } }
 func doubtedTwice(h *head)                     { h.DoubtedTwice = true }
-func withSurvivor(h *head)                     { h.Best = position{5, 9} }
 
 // The root of these views has no name, no line and the epoch 0.
 func TestDecideFollowsOwnerAndRole(t *testing.T) {
@@ -58,23 +57,21 @@ func TestDoubtTakesOneStepAtATime(t *testing.T) {
 		h    head
 		want phase
 	}{
-		"fresh":                       {observer{quiet: silence - 1}, headIn(running), none},
-		"silent":                      {observer{quiet: time.Hour, voters: unreachable}, headIn(running), doubted},
-		"second doubt":                {observer{quiet: time.Hour, voters: unreachable}, headIn(doubted), doubted},
-		"death":                       {observer{quiet: deathTime - 2*silence, voters: unreachable}, headIn(doubted, doubtedTwice), dead},
-		"voters not asked":            {observer{quiet: time.Hour}, headIn(doubted, doubtedTwice), none},
-		"voters respond":              {observer{quiet: time.Hour, voters: responding}, headIn(doubted, doubtedTwice), none},
-		"closed":                      {observer{quiet: time.Hour}, headIn(closed), none},
-		"dead":                        {observer{quiet: time.Hour}, headIn(dead), none},
-		"foreign":                     {observer{quiet: time.Hour}, headIn(running, naming("a")), none},
-		"lease, renewal is due":       {observer{seen: renewInterval}, headIn(running, leasedFor(19)), none},
-		"lease, mark":                 {observer{seen: markInterval}, headIn(running, leasedFor(19)), doubted},
-		"lease, observer was paused":  {observer{seen: time.Hour, voters: unreachable}, headIn(running, leasedFor(19)), doubted},
-		"lease, nearly used up":       {observer{seen: 3*time.Second - 1, voters: unreachable}, headIn(doubted, leasedFor(3)), none},
-		"lease, used up":              {observer{seen: 3 * time.Second, voters: unreachable}, headIn(doubted, leasedFor(3)), dead},
-		"lease, voters respond":       {observer{seen: time.Hour, voters: responding}, headIn(doubted, leasedFor(3)), none},
-		"lease, newer survivor":       {observer{own: position{5, 10}}, headIn(doubted, leasedFor(9), withSurvivor), doubted},
-		"lease, head start is marked": {observer{seen: markInterval}, headIn(dead, leasedFor(0), withSurvivor), dead},
+		"fresh":                      {observer{quiet: silence - 1}, headIn(running), none},
+		"silent":                     {observer{quiet: time.Hour, voters: unreachable}, headIn(running), doubted},
+		"second doubt":               {observer{quiet: time.Hour, voters: unreachable}, headIn(doubted), doubted},
+		"death":                      {observer{quiet: deathTime - 2*silence, voters: unreachable}, headIn(doubted, doubtedTwice), dead},
+		"voters not asked":           {observer{quiet: time.Hour}, headIn(doubted, doubtedTwice), none},
+		"voters respond":             {observer{quiet: time.Hour, voters: responding}, headIn(doubted, doubtedTwice), none},
+		"closed":                     {observer{quiet: time.Hour}, headIn(closed), none},
+		"dead":                       {observer{quiet: time.Hour}, headIn(dead), none},
+		"foreign":                    {observer{quiet: time.Hour}, headIn(running, naming("a")), none},
+		"lease, renewal is due":      {observer{seen: renewInterval}, headIn(running, leasedFor(19)), none},
+		"lease, mark":                {observer{seen: markInterval}, headIn(running, leasedFor(19)), doubted},
+		"lease, observer was paused": {observer{seen: time.Hour, voters: unreachable}, headIn(running, leasedFor(19)), doubted},
+		"lease, nearly used up":      {observer{seen: 3*time.Second - 1, voters: unreachable}, headIn(doubted, leasedFor(3)), none},
+		"lease, used up":             {observer{seen: 3 * time.Second, voters: unreachable}, headIn(doubted, leasedFor(3)), dead},
+		"lease, voters respond":      {observer{seen: time.Hour, voters: responding}, headIn(doubted, leasedFor(3)), none},
 	} {
 		tt.o.cell = "c"
 		next, isDue := tt.o.doubt(tt.h)
@@ -99,9 +96,6 @@ func TestMayClaimOnlyWhatIsFree(t *testing.T) {
 		"closed":                    {observer{}, headIn(closed), true, true},
 		"dead lease":                {observer{}, headIn(dead, leasedFor(0)), true, true},
 		"dead cell with Join":       {observer{seen: time.Hour}, headIn(dead), true, false},
-		"newer survivor":            {observer{}, headIn(dead, leasedFor(0), withSurvivor), true, false},
-		"newest survivor":           {observer{own: position{5, 9}}, headIn(dead, leasedFor(0), withSurvivor), true, true},
-		"survivor is gone":          {observer{seen: headStart}, headIn(dead, leasedFor(0), withSurvivor), true, true},
 		"store went back":           {observer{lastEpoch: 6, seen: unknownWait - 1}, headIn(closed), true, false},
 		"store went back long ago":  {observer{lastEpoch: 6, seen: unknownWait}, headIn(closed), true, true},
 		"other secret":              {observer{credentials: []string{"b"}}, headIn(closed, naming("a")), false, false},

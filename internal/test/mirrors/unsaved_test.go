@@ -70,8 +70,8 @@ func TestLagSurvivesRollingUpdate(t *testing.T) {
 		link := newLink()
 		g := startFilled(t, using(link))
 		refuseSaves(link)
-		g.set("2")
 		written := time.Now()
+		g.set("2")
 		time.Sleep(time.Minute)
 		g.roll(5 * time.Second)
 		if lag, age := g.Leader().Status().Mirror.Lag, time.Since(written); (lag - age).Abs() > 2*time.Second {
