@@ -61,7 +61,7 @@ func (m *Mirror) emptyUnused(ctx context.Context, number int) error {
 	if !old.mayHaveKeys() {
 		return err
 	}
-	empty, err := encodeValue(label{}, math.MaxInt, writeNothing)
+	empty, err := newValue(label{}, math.MaxInt, writeNothing)
 	if err == nil {
 		_, err = m.overwrite(ctx, number, old, empty)
 	}

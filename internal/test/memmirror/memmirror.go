@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby/internal/base/life"
+	"github.com/chubbygo/chubby/internal/base/receipt"
 	"github.com/chubbygo/chubby/internal/base/sum"
 )
 
@@ -41,13 +42,14 @@ func (s *Store) Load(_ context.Context, name string) ([]byte, string, error) {
 }
 
 // Swap is that of chubby.Mirror, without delay or fault.
-func (s *Store) Swap(_ context.Context, name, version string, value []byte) (err error) {
+func (s *Store) Swap(ctx context.Context, name, version string, value []byte) (err error) {
 	s.Edit(func(values Values) {
 		if old, ok := values[name]; versionOf(old, ok) != version {
 			err = errors.New("somebody else has written")
 			return
 		}
 		values[name] = string(value)
+		receipt.Tell(ctx, versionOf(values[name], true))
 		s.traffic[name] = Traffic{s.traffic[name].Writes + 1, s.traffic[name].Bytes + len(value)}
 	})
 	return err
