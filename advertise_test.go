@@ -11,8 +11,7 @@ import (
 	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
-// A replica with a mirror and without Join listens for other machines only if its options ask for
-// that, and has a random ID only on a free port.
+// A replica with a mirror and without Join listens on port 8900, and has a random ID only on a free port.
 func TestDefaultsOfReplicaWithoutJoin(t *testing.T) {
 	host, err := os.Hostname()
 	if err != nil {
@@ -24,9 +23,9 @@ func TestDefaultsOfReplicaWithoutJoin(t *testing.T) {
 		options    Options
 		listen, id string // An empty id stands for a random one.
 	}{
-		{"nothing", Options{}, "127.0.0.1:0", ""},
-		{"Expect", Options{Expect: 3}, "127.0.0.1:0", ""},
-		{"ID", Options{ID: "a"}, "127.0.0.1:0", "a"},
+		{"nothing", Options{}, ":8900", host},
+		{"Expect", Options{Expect: 3, Listen: "127.0.0.1:0"}, "127.0.0.1:0", ""},
+		{"ID", Options{ID: "a", Listen: "127.0.0.1:0"}, "127.0.0.1:0", "a"},
 		{"Secret", Options{Secret: secret}, ":8900", host},
 		{"TLS", Options{TLS: new(tls.Config)}, ":8900", host},
 		{"Insecure", Options{Insecure: true}, ":8900", host},
@@ -60,7 +59,7 @@ func TestOpenRefusesMisplacedMirrorOrNetwork(t *testing.T) {
 		{"Nonvoter", Options{Mirror: mirror, Nonvoter: true}, ErrBadOptions, "give a nonvoter Join, and no Mirror"},
 		{"Dir", Options{Mirror: mirror, Dir: t.TempDir()}, ErrBadOptions, "without Dir and Peers"},
 		{"Join without Expect", Options{Mirror: mirror, ID: "a", Join: []string{"127.0.0.1:1"}}, ErrBadOptions, "beside Join it needs Expect"},
-		{"Advertise without credentials", Options{Mirror: mirror, Advertise: "127.0.0.1:8900"}, ErrInsecureListen, `Listen ":8900"`},
+		{"no credentials", Options{Mirror: mirror}, ErrInsecureListen, `Listen ":8900"`},
 		{"a network without Listen", Options{Advertise: "127.0.0.1/32"}, ErrBadOptions, "no Listen to advertise"},
 		{"a mistyped network", Options{Mirror: mirror, Advertise: "127.0.0.0/33:8900"}, ErrBadOptions, "write a network as"},
 		{"a foreign network", Options{Mirror: mirror, Advertise: "240.0.0.0/32"}, ErrBadOptions, "no address in that network"},

@@ -149,7 +149,7 @@ func TestReplicaChoosesAddress(t *testing.T) {
 	const join = "CHUBBY_LISTEN=:8900 CHUBBY_JOIN=10.0.0.7:8900 CHUBBY_EXPECT=1 "
 	var wg sync.WaitGroup // Each first start waits for seconds, so all run at once.
 	for _, c := range []struct{ name, machine, env, args, want string }{
-		{name: "a laptop without a secret", machine: laptop, env: "CHUBBY_SECRET=", want: "reached at 127.0.0.1:"},
+		{name: "a laptop without a secret", machine: laptop, env: "CHUBBY_SECRET= CHUBBY_LISTEN=127.0.0.1:0", want: "reached at 127.0.0.1:"},
 		{name: "a laptop", machine: laptop, want: "reached at 192.168.1.20:8900\n"},
 		{name: "no network", want: "reached at 127.0.0.1:8900\n"},
 		{name: "Fargate", machine: fargate, want: "reached at 10.0.1.5:8900\n"},

@@ -68,7 +68,7 @@ func testLargeCellReturns(t *testing.T, d *database) {
 
 // openReplica opens the only replica of a cell whose mirror is in db.
 func openReplica(t *testing.T, db *sql.DB, hasJoin bool) *chubby.Node {
-	opts := chubby.Options{Mirror: newMirror(t, db)}
+	opts := chubby.Options{Mirror: newMirror(t, db), Listen: "127.0.0.1:0"}
 	if hasJoin {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		must(t, err)
