@@ -98,6 +98,10 @@ func adviseTakeover(survivor *chubby.Status, running string) string {
 // cannot reach is alone too, and cannot know of them.
 func (s *survey) reportOnlyReplica() Finding {
 	id := Escape(s.leaderID)
+	if len(s.members) > 1 {
+		const text = " is the only voter, because two voters tolerate no more failures than one"
+		return Finding{Kind: Spare, Advice: true, Text: id + text, Cure: "run three replicas"}
+	}
 	return Finding{
 		Kind: Spare, Advice: true, uncounted: true,
 		Text: id + " is the only voter",
