@@ -215,7 +215,7 @@ func TestPagesCompile(t *testing.T) {
 		config.Check(name, fset, []*ast.File{file}, nil)
 	}
 
-	driver := regexp.MustCompile(`(?m)^\t_ ".*"$`) // This module requires no SQL driver.
+	driver := regexp.MustCompile(`(?m)^\t_ ".*"$`) // The packages above include no SQL driver.
 	blocks := goBlocks(t)
 	if len(blocks["README.md"]) == 0 {
 		t.Errorf("README.md has %d Go blocks; has its form changed?", len(blocks["README.md"]))
