@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -23,64 +22,67 @@ func init() {
 		m, err := NewMirror(nil, source.Name)
 		if err == nil {
 			m.description, m.server.ownsSessions = source.Description, true
-			m.base.pool = &ownPool{source: source, server: m.server, idle: make(chan *ownConn, idleConnsMax)}
+			m.base.pool = newOwnPool(source, m.server)
 		}
 		return m, err
 	}
 }
 
-// ownPool has the connections of a mirror that was opened by its URL. Unlike an sql.DB, it closes an old connection
-// only once a new one is open, which matters if the server is full. And it leaves nothing behind when the calls end.
+// ownPool has the connections of a mirror that was opened by its URL. One sql.DB would not do: it closes an old
+// connection before it has a new one, which loses the place in a full server; it lets pgx ping before most
+// statements; and its goroutine runs until somebody closes it.
+//
+// Nobody waits for the pool's goroutines, because lib/pq returns from a silent connection only when TCP gives
+// up. With other drivers, each ends with its call, or within connectTimeout or checkTimeout.
 type ownPool struct {
-	source *sqlurl.Source
-	server *server
-	idle   chan *ownConn
-	busy   atomic.Int64 // calls that have a connection
-
-	mu struct {
-		sync.Mutex
-		timer    *time.Timer // closes the idle connections
-		since    time.Time   // connections from before are not used again
-		renewsAt time.Time
-	}
+	source     *sqlurl.Source
+	server     *server
+	idle       chan *ownConn
+	idleTimer  *time.Timer  // closes the idle connections
+	open       atomic.Int64 // connections, idle or not
+	generation atomic.Int64 // A connection of an earlier generation is closed after its call.
 }
 
-// ownConn is the only connection of its sql.DB. It never goes back there, so the driver sends no pings.
+// ownConn is the only connection of its sql.DB, and never goes back there. One goroutine has it at a time.
 type ownConn struct {
 	*sql.Conn
-	db       *sql.DB
-	openedAt time.Time
+	db         *sql.DB
+	generation int64
+	renewsAt   time.Time
 }
 
-func (c *ownConn) close() { _, _ = c.Conn.Close(), c.db.Close() }
+func newOwnPool(source *sqlurl.Source, s *server) *ownPool {
+	p := &ownPool{source: source, server: s, idle: make(chan *ownConn, idleConnsMax)}
+	p.idleTimer = time.AfterFunc(idleTimeout, func() { p.takeIdle(p.disconnect) })
+	return p
+}
 
-// run returns when ctx ends, even if statement does not, as with lib/pq on a silent connection.
+// run returns when ctx ends, even if statement does not.
 func (p *ownPool) run(ctx context.Context, statement func(*sql.Conn) error) (err error) {
 	for range idleConnsMax + 1 {
 		var c *ownConn
 		if c, err = p.take(ctx); err != nil {
-			break
+			return err
 		}
-		p.busy.Add(1)
 		done := make(chan error, 1)
 		go func() {
 			err := statement(c.Conn)
-			if err == nil && ctx.Err() == nil {
+			if err == nil && ctx.Err() == nil { // The end of ctx can make a driver break the connection.
 				p.put(c)
-			} else {
-				defer c.close()
-				defer p.server.drop(c.Conn)
+				done <- nil
+				return
 			}
 			done <- err
+			p.server.drop(c.Conn)
+			p.disconnect(c)
 		}()
 		select {
 		case err = <-done:
 		case <-ctx.Done():
 			err = ctx.Err()
 		}
-		p.busy.Add(-1)
 		if err != nil {
-			p.checkIdle()
+			p.takeIdle(func(c *ownConn) { go p.check(c) })
 		}
 		if !wasClosed(err) {
 			break
@@ -108,14 +110,16 @@ func (p *ownPool) take(ctx context.Context) (*ownConn, error) {
 		}
 	}()
 	var err error
-	for giveUp := (<-chan time.Time)(nil); ; {
+	var giveUp <-chan time.Time
+	for {
 		select {
 		case c := <-p.idle:
 			return c, nil
 		case err = <-failed:
-			if giveUp = time.After(handOverWait); p.busy.Load() == 0 && len(p.idle) == 0 {
+			if p.open.Load() == 0 {
 				return nil, err
 			}
+			giveUp = time.After(handOverWait) // The server may be full, so the calls take turns.
 		case <-giveUp:
 			return nil, err
 		case <-ctx.Done():
@@ -136,76 +140,65 @@ func (p *ownPool) connect() (*ownConn, error) {
 		_ = db.Close()
 		return nil, err
 	}
-	return &ownConn{conn, db, time.Now()}, nil
+	p.open.Add(1)
+	return &ownConn{conn, db, p.generation.Load(), time.Now().Add(connAgeMax)}, nil
+}
+
+func (p *ownPool) disconnect(c *ownConn) {
+	_, _ = c.Close(), c.db.Close()
+	p.open.Add(-1)
 }
 
 // put keeps c for the next call, if there is room.
 func (p *ownPool) put(c *ownConn) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	now := time.Now()
-	if now.Sub(c.openedAt) > connAgeMax && now.After(p.mu.renewsAt) && !c.openedAt.Before(p.mu.since) {
-		p.mu.renewsAt = now.Add(connectTimeout)
-		go p.renew()
-	}
-	if c.openedAt.Before(p.mu.since) || len(p.idle) == cap(p.idle) {
-		go c.close()
+	if c.generation != p.generation.Load() {
+		p.disconnect(c)
 		return
 	}
-	p.idle <- c
-	if p.mu.timer == nil {
-		p.mu.timer = time.AfterFunc(idleTimeout, func() { closeAll(p.takeIdle()) })
+	if time.Now().After(c.renewsAt) {
+		c.renewsAt = time.Now().Add(connectTimeout)
+		go p.renew()
 	}
-	p.mu.timer.Reset(idleTimeout)
+	select {
+	case p.idle <- c:
+		p.idleTimer.Reset(idleTimeout)
+	default:
+		p.disconnect(c)
+	}
 }
 
 // renew replaces all connections by a new one. If it gets none, the old ones stay.
 func (p *ownPool) renew() {
 	if c, err := p.connect(); err == nil {
-		p.mu.Lock()
-		p.mu.since = c.openedAt
-		p.mu.Unlock()
-		old := p.takeIdle()
+		c.generation = p.generation.Add(1)
+		p.takeIdle(p.disconnect)
 		p.put(c)
-		closeAll(old)
 	}
 }
 
-// checkIdle is like that of sharedPool. Meanwhile calls get new connections.
-func (p *ownPool) checkIdle() {
-	for _, c := range p.takeIdle() {
-		go func() {
-			if p.server.check(c.Conn) {
-				p.put(c)
-			} else {
-				c.close()
-			}
-		}()
+// check keeps c unless it is silent or read-only. Meanwhile calls get new connections.
+func (p *ownPool) check(c *ownConn) {
+	if p.server.check(c.Conn) {
+		p.put(c)
+	} else {
+		p.disconnect(c)
 	}
 }
 
-func (p *ownPool) takeIdle() (all []*ownConn) {
-	for {
+// takeIdle passes the idle connections to use.
+func (p *ownPool) takeIdle(use func(*ownConn)) {
+	for range len(p.idle) {
 		select {
 		case c := <-p.idle:
-			all = append(all, c)
+			use(c)
 		default:
-			return all
 		}
-	}
-}
-
-func closeAll(conns []*ownConn) {
-	for _, c := range conns {
-		c.close()
 	}
 }
 
 // Close closes the connections now instead of after idleTimeout. A later call opens a new one.
 func (p *ownPool) Close() error {
-	p.mu.Lock()
-	p.mu.since = time.Now()
-	p.mu.Unlock()
-	closeAll(p.takeIdle())
+	p.generation.Add(1)
+	p.takeIdle(p.disconnect)
 	return nil
 }

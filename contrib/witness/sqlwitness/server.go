@@ -29,15 +29,16 @@ var isReadOnlySQL = map[dialect]string{
 }
 
 const (
-	// defaultSchemaSQL ignores SET search_path, which another client of a pooler may have left in the session.
-	defaultSchemaSQL = `SELECT relnamespace::regnamespace::text, false, 1 FROM pg_class WHERE oid = (
-		SELECT to_regclass(left(set_config('search_path', reset_val, true), 0) || 'chubby_witness')
-		FROM pg_settings WHERE name = 'search_path')`
+	// defaultSchemaSQL ignores SET search_path and SET ROLE, which another client of a pooler may have left in the
+	// session. NULL resets a setting for this statement, and the empty prefix makes that happen before the search.
+	defaultSchemaSQL = `SELECT relnamespace::regnamespace::text, false, 1 FROM pg_class WHERE oid = (SELECT to_regclass(
+		left(set_config('role', NULL, true) || set_config('search_path', NULL, true), 0) || 'chubby_witness'))`
 	// sessionSchemaSQL also says whether SET search_path or SET ROLE may have chosen the table, and among how many.
 	sessionSchemaSQL = `SELECT relnamespace::regnamespace::text,
 		setting <> reset_val OR current_user <> session_user AND relnamespace = to_regnamespace(quote_ident(current_user)),
 		(SELECT count(*) FROM pg_class WHERE relname = 'chubby_witness')
 		FROM pg_class, pg_settings WHERE oid = to_regclass('chubby_witness') AND name = 'search_path'`
+	// databaseSQL is MySQL's form of the two. There, usesSQL tells whether USE may have chosen the table.
 	databaseSQL = `SELECT COALESCE(DATABASE(), ''), false, count(*) FROM information_schema.tables
 		WHERE table_name = 'chubby_witness'`
 	usesSQL    = `SHOW SESSION STATUS LIKE 'Com_change_db'`

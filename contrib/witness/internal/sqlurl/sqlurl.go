@@ -2,14 +2,10 @@
 package sqlurl
 
 import (
-	"cmp"
 	"database/sql"
 	"errors"
-	"fmt"
-	"maps"
 	"net/url"
 	"regexp"
-	"slices"
 	"strings"
 )
 
@@ -22,121 +18,115 @@ type Source struct {
 	Description string // for logs
 	// Open returns a new pool, which has not connected yet.
 	Open func() (*sql.DB, error)
-	// Hide returns the error of a connection attempt without the password, and without a cause.
+	// Hide returns the error of a connection attempt without the password, and without a cause. Drivers
+	// quote their connection string when they cannot parse it.
 	Hide func(error) error
 }
 
 var (
-	schemePattern = regexp.MustCompile(`^(postgres|postgresql|mysql|mariadb)://`)
-	namePattern   = regexp.MustCompile(`^[a-z0-9._-]+$`)
+	// urlPattern has the scheme, the credentials, and the rest. Unlike url.Parse, it takes a password with
+	// a space, a # or a bracket, as the drivers do.
+	urlPattern  = regexp.MustCompile(`(?is)^(postgres|postgresql|mysql|mariadb)://(?:([^/?]*)@)?(.*)`)
+	namePattern = regexp.MustCompile(`^[a-z0-9._-]+$`)
+	// tcpPattern is the way in which go-sql-driver writes an address, which Go programs also put into URLs.
+	tcpPattern   = regexp.MustCompile(`^tcp\(([^/]*)\)`)
+	queryPattern = regexp.MustCompile(`^([\w.-]+=[^&?]*(&|$)|&)*$`)
 )
 
 // IsSQL reports whether text is a URL for Parse.
-func IsSQL(text string) bool { return schemePattern.MatchString(text) }
+func IsSQL(text string) bool { return urlPattern.MatchString(text) }
 
-// Parse returns the source at a URL. Its errors repeat no part of the URL.
+// Parse returns the source at a URL for which IsSQL is true. Its errors repeat at most the name of a setting.
 func Parse(text string) (*Source, error) {
 	text, name, _ := strings.CutLast(text, "#")
-	u, err := url.Parse(strings.TrimSpace(text))
-	// An @ behind the host shows that a part of the password was taken for the host, which errors would name.
-	if err != nil || strings.Contains(text, "#") || strings.Contains(u.EscapedPath()+u.RawQuery+name, "@") {
-		return nil, errors.New("use postgres://USER:PASSWORD@HOST/DATABASE#NAME, or the same with mysql://; " +
-			"in a password or a setting, write # as %23, % as %25, / as %2F, ? as %3F and @ as %40")
-	}
 	if !namePattern.MatchString(name) {
-		return nil, errors.New(`add the mirror's name to the database's URL, as in postgres://HOST/DATABASE#orders; ` +
+		return nil, errors.New(`add the mirror's name at the end of the database's URL, as in postgres://HOST/DATABASE#orders; ` +
 			`use small letters, digits, ".", "_" and "-"`)
 	}
-	query, err := url.ParseQuery(u.RawQuery)
-	if err != nil {
-		return nil, errors.New("write what follows the question mark as name=value, with & between two")
-	}
-	password, _ := u.User.Password()
-	hide := hider(password, query.Get("password"), query.Get("sslpassword"))
-	translate := forMySQL
-	if strings.HasPrefix(u.Scheme, "postgres") {
-		translate = forPostgres
-	}
-	driver, source, err := translate(*u, query)
+	d, err := parseDatabase(strings.TrimSpace(text)) // A secret from a file often ends with a line break.
 	if err != nil {
 		return nil, err
 	}
-	s := &Source{Name: name, Description: u.Scheme + "://" + u.Host + u.EscapedPath() + "#" + name, Hide: hide}
-	s.Open = func() (*sql.DB, error) { return sql.Open(driver, source) }
+	translate := d.forMySQL
+	if d.isPostgres() {
+		translate = d.forPostgres
+	}
+	driver, source, err := translate(sql.Drivers())
+	if err != nil {
+		return nil, err
+	}
+	s := &Source{
+		Name:        name,
+		Description: d.scheme + "://" + d.host + "/" + url.PathEscape(d.name) + "#" + name,
+		Open:        func() (*sql.DB, error) { return sql.Open(driver, source) },
+		Hide:        d.hidePasswords,
+	}
 	db, err := s.Open() // Some drivers check their settings here.
 	if err != nil {
-		return nil, hide(err)
+		return nil, s.Hide(err)
 	}
 	return s, db.Close()
 }
 
-// forPostgres makes each statement one round trip that leaves nothing in the session, as PgBouncer needs it.
-func forPostgres(u url.URL, query url.Values) (driver, source string, err error) {
-	// A driver sends the settings of another driver, or of pgxpool, to the server, which refuses them.
-	maps.DeleteFunc(query, func(name string, _ []string) bool {
-		return strings.HasPrefix(name, "pool_") || strings.HasSuffix(name, "_cache_capacity") ||
-			name == "default_query_exec_mode" || name == "binary_parameters"
-	})
-	switch drivers := sql.Drivers(); {
-	case slices.Contains(drivers, "pgx/v5"):
-		driver = "pgx/v5"
-		query.Set("default_query_exec_mode", "exec")
-	case slices.Contains(drivers, "postgres"):
-		driver = "postgres"
-		query.Set("binary_parameters", "yes")
-	default:
-		return "", "", errors.New(`this program has no driver for PostgreSQL; import _ "github.com/jackc/pgx/v5/stdlib"`)
-	}
-	if strings.Contains(u.Host+query.Get("host"), ",") { // so that the driver skips standbys and dead hosts
-		setDefault(query, "target_session_attrs", "read-write")
-		setDefault(query, "connect_timeout", "2")
-	}
-	setDefault(query, "connect_timeout", "10") // lib/pq ignores the context once it has dialled
-	u.RawQuery, u.Path = encode(query), cmp.Or(u.Path, "/")
-	return driver, u.String(), nil
+// database is a URL without the mirror's name. Its strings are not escaped.
+type database struct {
+	scheme, user, password, host, name string
+
+	settings url.Values // without the user and the password
 }
 
-// mysqlTLS has go-sql-driver's setting for each ssl-mode of MySQL's own clients.
-var mysqlTLS = map[string]string{
-	"": "preferred", "DISABLED": "false", "PREFERRED": "preferred", "REQUIRED": "skip-verify",
-	"VERIFY_CA": "true", "VERIFY_IDENTITY": "true",
-}
+func (d database) isPostgres() bool { return strings.HasPrefix(d.scheme, "postgres") }
 
-func forMySQL(u url.URL, query url.Values) (driver, source string, err error) {
-	database := strings.TrimPrefix(u.Path, "/")
-	tls, isKnown := mysqlTLS[strings.ToUpper(query.Get("ssl-mode"))]
+// parseDatabase refuses each URL in which a part of the password could pass for a host, a database or a
+// setting, because logs and the server's errors name those.
+func parseDatabase(text string) (d database, err error) {
+	parts := urlPattern.FindStringSubmatch(text)
+	user, password, _ := strings.Cut(parts[2], ":")
+	user, userErr := url.PathUnescape(user)
+	password, passwordErr := url.PathUnescape(password)
+	scheme, rest := strings.ToLower(parts[1]), tcpPattern.ReplaceAllString(parts[3], "$1")
+	place, query, _ := strings.Cut(rest, "?")
+	u, placeErr := url.Parse(scheme + "://" + place)
+	settings, queryErr := url.ParseQuery(query)
 	switch {
-	case !slices.Contains(sql.Drivers(), "mysql"):
-		return "", "", errors.New(`this program has no driver for MySQL; import _ "github.com/go-sql-driver/mysql"`)
-	case u.Host == "" || database == "":
-		return "", "", errors.New("name a host and a database: mysql://USER:PASSWORD@HOST/DATABASE#NAME")
-	case !isKnown:
-		return "", "", errors.New("as ssl-mode, use DISABLED, PREFERRED, REQUIRED or VERIFY_IDENTITY")
+	case strings.Contains(rest, "@"):
+		return d, errors.New("the URL has an @ behind a / or ?; in a password, write / as %2F and ? as %3F, " +
+			"and in a setting, write @ as %40")
+	case strings.Contains(rest, "#"):
+		return d, errors.New("the URL has a second #; give the mirror's name once, and write # as %23 in a setting")
+	case userErr != nil || passwordErr != nil:
+		return d, errors.New("in the user's name and the password, write % as %25")
+	case placeErr != nil || strings.ContainsAny(place, `="' `):
+		return d, errors.New("the host, the port or the database is malformed; write " + scheme +
+			"://USER:PASSWORD@HOST:PORT/DATABASE?SETTING=VALUE#NAME, without quotes and spaces")
+	case queryErr != nil || !queryPattern.MatchString(query):
+		return d, errors.New("write what follows the question mark as name=value, with & between two; " +
+			"in a value, write % as %25, & as %26, ; as %3B and ? as %3F")
 	}
-	query.Del("ssl-mode")
-	setDefault(query, "tls", tls)
-	query.Set("autocommit", "1")
-	password, _ := u.User.Password()
-	return "mysql", fmt.Sprintf("%s:%s@tcp(%s)/%s?%s", u.User.Username(), password, u.Host, url.PathEscape(database), encode(query)), nil
+	d = database{scheme, user, password, u.Host, strings.TrimPrefix(u.Path, "/"), settings}
+	for name, values := range settings {
+		switch strings.ToLower(name) {
+		case "user":
+			d.user = values[0]
+		case "password", "passwd", "pwd": // go-sql-driver would send these to the server, in a statement SET.
+			d.password = values[0]
+		default:
+			continue
+		}
+		settings.Del(name)
+	}
+	return d, nil
 }
 
-func setDefault(query url.Values, name, value string) {
-	query.Set(name, cmp.Or(query.Get(name), value))
-}
-
-// encode writes no + for a space, because a driver that follows libpq would keep the +.
-func encode(query url.Values) string { return strings.ReplaceAll(query.Encode(), "+", "%20") }
-
-// hider returns Source.Hide. Drivers quote their connection string when they cannot parse it.
-func hider(passwords ...string) func(error) error {
-	var pairs []string
-	for _, p := range passwords {
+// hidePasswords is Source.Hide.
+func (d database) hidePasswords(err error) error {
+	text := err.Error()
+	for _, p := range []string{d.password, d.settings.Get("sslpassword")} {
 		if p != "" {
 			for _, form := range []string{url.UserPassword("", p).String()[1:], encode(url.Values{"": {p}})[1:], p} {
-				pairs = append(pairs, form, "xxxxx")
+				text = strings.ReplaceAll(text, form, "xxxxx")
 			}
 		}
 	}
-	replacer := strings.NewReplacer(pairs...)
-	return func(err error) error { return errors.New(replacer.Replace(err.Error())) }
+	return errors.New(text)
 }
