@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"reflect"
+	"regexp"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,11 +25,12 @@ type queuedNotice struct {
 
 // notify prints one of the command's own messages to stderr.
 func (c *invocation) notify(format string, args ...any) {
+	text := hideURLPasswords(fmt.Sprintf(format, args...))
 	if c.notices == nil {
-		fmt.Fprintf(c.stderr, format, args...)
+		fmt.Fprint(c.stderr, text)
 		return
 	}
-	n := queuedNotice{fmt.Sprintf(format, args...), make(chan struct{})}
+	n := queuedNotice{text, make(chan struct{})}
 	stalled := len(c.notices) > 0
 	select {
 	case c.notices <- n:
@@ -42,6 +44,14 @@ func (c *invocation) notify(format string, args ...any) {
 	case <-n.written:
 	case <-time.After(noticeTimeout):
 	}
+}
+
+var urlPasswordPattern = regexp.MustCompile(`(?i)((?:postgres|postgresql|mysql|mariadb):/+[^\s:@/]*:)\S+(@)|([?&]password=)[^\s&]+`)
+
+// hideURLPasswords removes the passwords of databases, because an error quotes a URL that is in the wrong place,
+// such as --addrs in place of --mirror.
+func hideURLPasswords(text string) string {
+	return urlPasswordPattern.ReplaceAllString(text, "$1${3}PASSWORD$2")
 }
 
 // queueNotices makes one goroutine write all notices, in their order. Otherwise a stalled reader of
