@@ -9,6 +9,7 @@ import (
 	_ "github.com/go-sql-driver/mysql"
 	_ "github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/chubbygo/chubby/contrib/witness"
 	"github.com/chubbygo/chubby/contrib/witness/sqlwitness"
 	"github.com/chubbygo/chubby/internal/test/secrets"
 )
@@ -40,5 +41,28 @@ func TestWitnessPrintsNoPassword(t *testing.T) {
 			secrets.Print(&out, w, err)
 			secrets.CheckAbsent(t, out.Bytes(), password)
 		})
+	}
+}
+
+// A mirror keeps the password of its URL out of its name and its errors, also where the driver refuses a setting.
+func TestMirrorURLPrintsNoPassword(t *testing.T) {
+	const password = "made-up-Zq7Lw2Xv9Kd4Rt6B"
+	fill := strings.NewReplacer("PASSWORD", password, "DOWN", secrets.StartDownServer(t)).Replace
+	for _, scheme := range []string{"postgres://", "mysql://"} {
+		for _, rest := range []string{
+			"app:PASSWORD@DOWN/shop", "app:1 #@PASSWORD@DOWN/shop\n", "DOWN/shop?user=app&password=PASSWORD",
+			"app:PASSWORD@DOWN/shop?connect_timeout=x&timeout=x", "app:PASSWORD@DOWN/shop?tls=unknown", "app:PASSWORD@DOWN/shop?strict=true",
+		} {
+			m, err := witness.OpenMirror(scheme + fill(rest) + "#orders")
+			if err == nil {
+				_, _, err = m.Load(t.Context(), "head")
+			}
+			if err == nil {
+				t.Fatalf("%s: the mirror has loaded a value without a database", rest)
+			}
+			var out bytes.Buffer
+			secrets.Print(&out, m, err)
+			secrets.CheckAbsent(t, out.Bytes(), password)
+		}
 	}
 }

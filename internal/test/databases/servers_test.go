@@ -144,15 +144,19 @@ max_client_conn = 500
 	return pooler
 }
 
-func startMariaDB(t testing.TB) *server {
+func startMariaDB(t testing.TB) *server { return startMariaDBWith(t) }
+
+func startMariaDBWith(t testing.TB, args ...string) *server {
 	s := prepareMySQLDriver(t, "idle_transaction_timeout")
 	// Without accounts, the server starts in an empty directory. Only its owner can reach the socket.
-	s.run(t, s.command(t, "mariadbd", "--no-defaults", "--skip-grant-tables", "--skip-networking", "--connect-timeout=60", "--max-connections=300",
-		"--innodb-flush-log-at-trx-commit=0", "--datadir="+s.dir, "--socket="+filepath.Join(s.dir, socketName)), syscall.SIGKILL, "")
+	s.run(t, s.command(t, "mariadbd", append([]string{"--no-defaults", "--skip-grant-tables", "--skip-networking", "--connect-timeout=60", "--max-connections=300",
+		"--innodb-flush-log-at-trx-commit=0", "--datadir=" + s.dir, "--socket=" + filepath.Join(s.dir, socketName)}, args...)...), syscall.SIGKILL, "")
 	return s
 }
 
-func startMySQL(t testing.TB) *server {
+func startMySQL(t testing.TB) *server { return startMySQLWith(t) }
+
+func startMySQLWith(t testing.TB, args ...string) *server {
 	if *mysqld == "" {
 		t.Skip("needs -mysqld")
 	}
@@ -164,8 +168,8 @@ func startMySQL(t testing.TB) *server {
 	if out, err := command("--initialize-insecure").CombinedOutput(); err != nil {
 		t.Fatalf("mysqld --initialize-insecure: %v\n%s", err, out)
 	}
-	s.run(t, command("--skip-networking", "--mysqlx=off", "--performance-schema=off", "--connect-timeout=60",
-		"--socket="+filepath.Join(s.dir, socketName)), syscall.SIGKILL, "")
+	s.run(t, command(append([]string{"--skip-networking", "--mysqlx=off", "--performance-schema=off", "--connect-timeout=60",
+		"--socket=" + filepath.Join(s.dir, socketName)}, args...)...), syscall.SIGKILL, "")
 	return s
 }
 
