@@ -136,15 +136,16 @@ func (s *source) findUses(p *part, hidden []string, isLocal func(*ast.Ident) boo
 		switch n := n.(type) {
 		case *ast.SelectorExpr:
 			p.internal = p.internal || n.Sel.Name == "Hooks" // Options.Hooks is exported, but not promised
+			p.internal = p.internal || strings.HasPrefix(n.Sel.Name, unexportedPrefix)
 			if id, ok := n.X.(*ast.Ident); ok && imports[id.Name] != "" && !isLocal(id) {
 				p.imports = append(p.imports, id.Name)
-				isInternal := strings.HasPrefix(imports[id.Name], module+"/internal/")
-				isHidden := strings.HasPrefix(imports[id.Name], module) && slices.Contains(hidden, n.Sel.Name)
-				p.internal = p.internal || isInternal || isHidden
+				dir, isOwn := strings.CutPrefix(imports[id.Name], module)
+				p.internal = p.internal || isOwn && (strings.Contains(dir, "/internal/") || slices.Contains(hidden, n.Sel.Name))
 			}
 			ast.Inspect(n.X, visit)
 			return false
 		case *ast.Ident:
+			p.internal = p.internal || strings.HasPrefix(n.Name, unexportedPrefix)
 			if n.Name != "_" && s.byName[n.Name] != nil && !isLocal(n) {
 				p.uses = append(p.uses, n.Name)
 			}
