@@ -8,6 +8,7 @@ import (
 	"math"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/chubbygo/chubby"
@@ -56,7 +57,7 @@ func (c *cell) verify(phase string) {
 }
 
 // awaitHealthy waits until the running nodes are ready, are the only members of one cell, and can
-// lose a voter. It returns the status of the Raft leader.
+// lose a voter if they are three or more. It returns the status of the Raft leader.
 func (c *cell) awaitHealthy() (leader chubby.Status) {
 	c.t.Helper()
 	c.await("a healthy cell", func() error {
@@ -72,7 +73,7 @@ func (c *cell) awaitHealthy() (leader chubby.Status) {
 			}
 			cells[s.CellID] = true
 		}
-		if len(cells) > 1 || leader.Tolerated < 1 {
+		if len(cells) > 1 || leader.ID == "" || len(c.nodes) >= 3 && leader.Tolerated < 1 {
 			return fmt.Errorf("there are %d cells, and the Raft leader %q tolerates %d failures", len(cells), leader.ID, leader.Tolerated)
 		}
 		return nil
@@ -108,6 +109,20 @@ func (c *cell) checkKeys() {
 	for _, p := range c.running() {
 		if err := acknowledged.checkKeys(c.askUntilDone(p, Read).Keys, c.mayBeLost); err != nil {
 			c.t.Fatalf("%s: %v", p.name, err)
+		}
+	}
+}
+
+// checkLogs fails the test if a process has warned of an unknown call, which no update should cause.
+func (c *cell) checkLogs() {
+	for _, p := range c.started {
+		text, err := os.ReadFile(p.log)
+		c.must(err)
+		for line := range strings.Lines(string(text)) {
+			if strings.Contains(line, "does not know a call") {
+				c.t.Errorf("%s has logged: %s", p.name, line)
+				break
+			}
 		}
 	}
 }

@@ -14,36 +14,37 @@ import (
 func TestRollingUpdateAndRollbackWithLargeMirror(t *testing.T) {
 	c := newCell(t, mirrored)
 	c.askUntilDone(c.nodes["a"], Fill)
-	c.awaitStored("copy")
+	c.awaitPieces()
 
 	// The Raft leader saves, so the releases take turns.
 	a := c.roll("a", next)
 	c.makeRaftLeader(a)
-	c.awaitStored("part????")
+	c.verify("the checkout saves")
 	c.makeRaftLeader("b")
 	c.verify("the last release saves again")
 	b := c.rollLeader("b", next)
 	c.makeRaftLeader(b)
 	third := c.roll("c", next)
 	c.restartFromMirror(next)
+	c.compareLargeKeys()
 
 	for _, id := range []string{a, b, third} {
 		c.rollLeader(id, last)
 	}
 	c.restartFromMirror(last)
+	c.compareLargeKeys()
 }
 
 func (c *cell) mirrorURL() string { return "file://" + filepath.ToSlash(c.file("mirror")) }
 
-// awaitStored waits until the mirror's values whose names match the pattern have more bytes than a small
-// mirror may have.
-func (c *cell) awaitStored(pattern string) {
+// awaitPieces waits until the mirror's pieces have more bytes than a mirror without pieces may have.
+func (c *cell) awaitPieces() {
 	c.t.Helper()
 	const smallBytesMax = 256 << 10
 	m, err := witness.OpenMirror(c.mirrorURL())
 	c.must(err)
-	c.await("the keys in the mirror's "+pattern, func() error {
-		files, err := filepath.Glob(c.file("mirror." + pattern))
+	c.await("the keys in the mirror's pieces", func() error {
+		files, err := filepath.Glob(c.file("mirror.part????"))
 		c.must(err)
 		size := 0
 		for _, file := range files {
@@ -72,6 +73,10 @@ func (c *cell) restartFromMirror(r release) {
 	c.awaitNewEpoch()
 	c.startLoad()
 	c.verify(fmt.Sprintf("the %s release has started from the mirror", r))
+}
+
+func (c *cell) compareLargeKeys() {
+	c.t.Helper()
 	for _, p := range c.nodes {
 		c.askUntilDone(p, Compare)
 	}

@@ -2,6 +2,7 @@ package mixed
 
 import (
 	"fmt"
+	"testing"
 
 	"github.com/chubbygo/chubby/internal/state/level"
 )
@@ -55,9 +56,9 @@ func (c *cell) upgrade() {
 }
 
 // skipUnlessLevelRises skips a test that needs a feature level which the last release lacks.
-func (c *cell) skipUnlessLevelRises() {
-	if c.lastLevel == level.Release {
-		c.t.Skip("both releases have the same feature level")
+func skipUnlessLevelRises(t *testing.T) {
+	if lastLevel == level.Release {
+		t.Skip("both releases have the same feature level")
 	}
 }
 
@@ -113,12 +114,17 @@ func (c *cell) crashAndLoseCell(survivor string, victims ...string) {
 		return nil
 	})
 	c.crashAndRestart(victims, func() {})
-	// The revisions of the next cell jump far ahead, so none of its writes is excused.
-	c.mayBeLost = func(r Record) bool { return applied < r.Revision && r.Revision < applied+1e6 }
+	c.allowLossAfter(applied)
 	c.awaitNewEpoch()
 	if b := c.ask(c.nodes[survivor], Status).Status.Bootstrap; !b.KeptKeys || b.Survivor != survivor {
 		c.t.Errorf("the next cell began with %+v, want the keys of %s", b, survivor)
 	}
+}
+
+// allowLossAfter excuses the loss of this cell's writes after the revision. The revisions of the next
+// cell jump far ahead, so none of its writes is excused.
+func (c *cell) allowLossAfter(revision uint64) {
+	c.mayBeLost = func(r Record) bool { return revision < r.Revision && r.Revision < revision+1e6 }
 }
 
 // crashAndRestart kills the nodes together, calls meanwhile, and starts them with the same releases.

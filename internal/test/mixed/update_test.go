@@ -20,7 +20,7 @@ func TestRollingUpdate(t *testing.T) {
 		}
 		c.awaitAgreement()
 		c.rollLeader("b", next)
-		c.awaitLevel(c.lastLevel)
+		c.awaitLevel(lastLevel)
 
 		c.makeLeader(c.client) // It leads while the level rises.
 		c.roll("c", next)
@@ -60,7 +60,7 @@ func TestRollbackFromHalfway(t *testing.T) {
 		c.makeRaftLeader(a)
 		c.rollLeader(b, last)
 		c.rollLeader(a, last)
-		c.awaitLevel(c.lastLevel)
+		c.awaitLevel(lastLevel)
 	})
 }
 
@@ -87,7 +87,7 @@ func TestLostQuorumHalfway(t *testing.T) {
 				}
 				c.verify("the quorum is back")
 				c.rotateLeaders()
-				c.awaitLevel(c.lastLevel)
+				c.awaitLevel(lastLevel)
 			})
 		})
 	}

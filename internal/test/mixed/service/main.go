@@ -1,5 +1,5 @@
 // Command service is the application in the tests of package mixed. It takes its settings from the
-// CHUBBY_ variables. It is a remote client if CHUBBY_ADDRS is set, and otherwise a node.
+// CHUBBY_ variables. It is a node if CHUBBY_LISTEN is set, and otherwise a remote client.
 //
 //	service NAME LEDGER        responds to the requests on its standard input
 //	service NAME LEDGER once   records one term, as the program of "chubby lock"
@@ -74,12 +74,19 @@ type service struct {
 	filled map[string]bool // the large keys that this process has written
 }
 
-func (s *service) connect() error {
-	if os.Getenv("CHUBBY_ADDRS") != "" {
+func (s *service) connect() (err error) {
+	var mirror chubby.Mirror
+	if url := os.Getenv("CHUBBY_MIRROR"); url != "" {
+		if mirror, err = witness.OpenMirror(url); err != nil {
+			return err
+		}
+	}
+	if os.Getenv("CHUBBY_LISTEN") == "" {
 		o, err := chubby.LoadDialEnv()
 		if err != nil {
 			return err
 		}
+		o.Mirror = mirror
 		ctx, cancel := context.WithTimeout(context.Background(), 4*callTimeout)
 		defer cancel()
 		s.client, err = chubby.Dial(ctx, o)
@@ -89,11 +96,7 @@ func (s *service) connect() error {
 	if err != nil {
 		return err
 	}
-	if url := os.Getenv("CHUBBY_MIRROR"); url != "" {
-		if o.Mirror, err = witness.OpenMirror(url); err != nil {
-			return err
-		}
-	}
+	o.Mirror = mirror
 	if s.node, err = chubby.Open(o); err != nil {
 		return err
 	}
