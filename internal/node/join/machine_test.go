@@ -1,6 +1,7 @@
 package join
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
 	"strings"
@@ -50,7 +51,7 @@ func TestChooseHost(t *testing.T) {
 		},
 		{
 			name: "two of IPv4 do not yield to one of IPv6", machine: "eth0=10.0.1.5/24 eth1=10.0.2.5/24 eth0=fd00::5/64",
-			refusal: "in the form 10.0.1.0/24",
+			refusal: "has 10.0.1.5/24 on eth0, 10.0.2.5/24 on eth1;",
 		},
 		{name: "two of IPv6", machine: "eth0=fd00::5/64 eth0=2001:db8::5/64", refusal: "has fd00::5/64 on eth0, 2001:db8::5/64 on eth0;"},
 		{name: "only a bridge", machine: "br-ex=10.0.1.5/24", refusal: "has 10.0.1.5/24 on br-ex;"},
@@ -59,6 +60,9 @@ func TestChooseHost(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			got, err := chooseHost(parseMachine(c.machine))
 			checkChoice(t, got, err, c.want, c.refusal)
+			if _, advice, _ := strings.Cut(fmt.Sprint(err), "; "); strings.Contains(advice, "/") {
+				t.Errorf("the advice suggests a network: %s", advice)
+			}
 		})
 	}
 }
