@@ -27,7 +27,8 @@ import (
 //  4. A claim expires, so that a cell can start again after its last member and client have stopped.
 //
 // If no caller is left, or none gets through, missing volumes still look like a first start. Only
-// JoinOnly or a witness covers that. The tests are in internal/test/celltest/claim_test.go.
+// JoinOnly covers that, or a witness, whose register names the earlier cell (askWitness).
+// The tests are in internal/test/celltest/claim_test.go.
 
 // claim is the last call of a member or a client that has known a cell at this node's address.
 type claim struct {
@@ -67,17 +68,20 @@ func (r *Joiner) claimant() string {
 	return ""
 }
 
-// askWitness returns step, unless that saves a bootstrap list although the register may know an earlier cell.
+// askWitness returns step, unless that leads to a bootstrap although the register may know an earlier cell.
+// A node that only waits for another node's list asks too, so that each node names the cause.
 func (r *Joiner) askWitness(step Step) Step {
-	if step.Do != Save || r.config.Witness == nil || !r.config.HeedsClaims || !r.config.HasDisk {
+	if step.Do != Save && !step.ForList || r.config.Witness == nil || !r.config.HeedsClaims || !r.config.HasDisk {
 		return step
 	}
 	switch serves, err := r.config.Witness.ServesDisks(r.config.Life.Life()); {
 	case err != nil:
-		return waitStep(fmt.Errorf("%w: this node has no data, and cannot ask the witness for an earlier cell: %v", fault.ErrNoLeader, err))
+		return waitStep(fmt.Errorf("%w: this node has no data, and cannot ask the witness for an earlier cell: %v",
+			fault.ErrNoLeader, err))
 	case serves:
-		return waitStep(fmt.Errorf("%w: this node has no data, but the witness knows a cell; %s; if all disks are lost, restore a backup; "+
-			"give each cell its own register; only to start without the keys, delete the register", fault.ErrNoLeader, cure.MountVolumes))
+		return waitStep(fmt.Errorf("%w: this node has no data, but the witness knows a cell; %s; "+
+			"if all disks are lost, restore a backup; give each cell its own register; "+
+			"only to start without the keys, delete the register", fault.ErrNoLeader, cure.MountVolumes))
 	}
 	return step
 }

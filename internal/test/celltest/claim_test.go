@@ -21,13 +21,15 @@ type volumeCell struct {
 	root  string
 	peers []string
 	nodes map[string]*chubby.Node
+
+	witness chubby.Witness // of the nodes that start from now on; may be nil
 }
 
 // withVolumeCell runs f in virtual time, on members that are in Peers, run on the disk "volume", and have /key.
 func withVolumeCell(t *testing.T, peers []string, f func(*testing.T, *volumeCell)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c := &volumeCell{t, memnet.New(), t.TempDir(), peers, map[string]*chubby.Node{}}
+		c := &volumeCell{t: t, net: memnet.New(), root: t.TempDir(), peers: peers, nodes: map[string]*chubby.Node{}}
 		c.restart("volume", peers...)
 		mustSet(t, c.nodes[peers[0]], "/key", "kept")
 		f(t, c)
@@ -42,6 +44,9 @@ func (c *volumeCell) options(disk, id string) chubby.Options {
 	}
 	if disk != "" {
 		o.Dir = filepath.Join(c.root, disk, id)
+	}
+	if c.witness != nil {
+		o.Witness, o.Sync = c.witness, chubby.SyncAlways
 	}
 	return o
 }
@@ -203,4 +208,35 @@ func TestClaimOfClientAllowsDeliberateStart(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A pair starts without its volumes, and no client runs. The register knows the cell, so both nodes wait and say why,
+// also while the register is down. With their volumes they need no register. After its deletion they start empty.
+func TestEmptyPairHeedsWitness(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := new(register)
+		cell := &volumeCell{t, memnet.New(), t.TempDir(), []string{"a", "b"}, map[string]*chubby.Node{}, w}
+		cell.restart("volume", cell.peers...)
+		mustSet(t, cell.nodes["a"], "/key", "kept")
+		time.Sleep(5 * time.Second) // The witness gets its vote.
+
+		cell.restart("root", cell.peers...)
+		cell.wantNoCell("a", "the witness")
+		cell.wantNoCell("b", "the witness")
+		w.change(func() { w.down = true })
+		time.Sleep(15 * time.Second)
+		for id, n := range cell.nodes {
+			if s := n.Status(); s.CellID != "" || !strings.Contains(s.Waits, "cannot ask the witness") {
+				t.Fatalf("%s is in cell %q, and waits for %q", id, s.CellID, s.Waits)
+			}
+		}
+
+		cell.restart("volume", cell.peers...)
+		wantGet(t, cell.nodes["a"], "/key", "kept")
+
+		cell.restart("root", cell.peers...)
+		w.change(func() { w.down, w.value, w.writes = false, nil, 0 })
+		awaitReady(t, cell.nodes["a"])
+	})
 }
