@@ -95,12 +95,12 @@ func adviseTakeover(survivor *chubby.Status, running string) string {
 }
 
 // reportOnlyReplica describes a cell of one without Join. That is a usual size, but a replica that the others
-// cannot reach is alone too, and cannot know of them.
+// cannot reach is alone too, and cannot know of them. A cell of two has one voter on purpose.
 func (s *survey) reportOnlyReplica() Finding {
 	id := Escape(s.leaderID)
-	if len(s.members) > 1 {
+	if slices.ContainsFunc(s.nodes, func(n chubby.Status) bool { return n.ID != s.leaderID && lacksJoin(n) }) {
 		const text = " is the only voter, because two voters tolerate no more failures than one"
-		return Finding{Kind: Spare, Advice: true, Text: id + text, Cure: "run three replicas"}
+		return Finding{Kind: Spare, Advice: true, Text: id + text, Cure: "start one more replica"}
 	}
 	return Finding{
 		Kind: Spare, Advice: true, uncounted: true,
