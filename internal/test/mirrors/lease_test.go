@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -210,6 +211,82 @@ func TestMembersShareHorizon(t *testing.T) {
 			t.Fatalf("the holder has stopped: %v; a long lease: %v", len(h.stopped) > 0, err)
 		}
 	})
+}
+
+// A cell is cut off from the store and from its replacement. One follower is paused with its clock meanwhile, as a
+// virtual machine is. Its horizon is then too late, but does not prolong the lease of the Raft leader.
+func TestFrozenFollowerMovesNoHorizon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		old := startWithoutJoin(t, new(memmirror.Store), 3).fill()
+		leader := old.Index(old.Leader())
+		first := old.hold(leader, 0, 0)
+		old.cutStore(true)
+		next := startWithoutJoin(t, old.store, 1)
+		old.Pause((leader + 1) % 3)
+		time.Sleep(18 * time.Second) // After 20 s, the leader would remove the follower.
+		old.Resume((leader + 1) % 3)
+		next.wantLockAfter(first, 0, 2*time.Minute)
+	})
+}
+
+// Only the head is deleted, as the manual advises after a lost secret. The saved state still has the lock of a remote
+// client with a long lease. The next cell outwaits it, and so does the cell after one that has never renewed the head.
+func TestDeletedHeadForgetsNoSavedLease(t *testing.T) {
+	for _, end := range []string{"close", "crash", "two crashes"} {
+		inBubble(t, end, func(t *testing.T) {
+			old := startWithoutJoin(t, new(memmirror.Store), 1).fill()
+			first := old.holdIn(old.dialMirror(), 150*time.Second, 0)
+			time.Sleep(3 * time.Second) // A long lease causes a save.
+			if end == "close" {
+				old.Stop(0)
+			}
+			old.Crash(0)
+			deleteHead(old.store)
+			if end == "two crashes" {
+				crashAfterClaimAndSave(t, old.store)
+			}
+			startWithoutJoin(t, old.store, 1).wantLockAfter(first, 0, 7*time.Minute)
+		})
+	}
+}
+
+// crashAfterClaimAndSave runs a cell whose only write of the head is its claim.
+func crashAfterClaimAndSave(t *testing.T, store *memmirror.Store) {
+	g := startWithoutJoin(t, store, 1)
+	var hasClaimed, hasSaved atomic.Bool
+	g.links[0].OnSwap(func(name string, _ int, write func() error) error {
+		if name == "head" && hasClaimed.Load() {
+			return errors.New("timeout")
+		}
+		wasDead, err := phaseIn(store) == "dead", write()
+		hasSaved.CompareAndSwap(false, name == "copy" && err == nil)
+		hasClaimed.CompareAndSwap(false, wasDead && phaseIn(store) == "running")
+		return err
+	})
+	for end := time.Now().Add(2 * time.Minute); !hasSaved.Load(); time.Sleep(100 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatal("the cell has not saved")
+		}
+	}
+	g.Crash(0)
+}
+
+// Neither a usual lease beside a deleted head, nor a long lease that Wait has covered, is outwaited twice.
+func TestLeaseIsOutwaitedOnce(t *testing.T) {
+	for _, tt := range []struct {
+		deletesHead  bool
+		lease, limit time.Duration
+	}{{true, 0, 75}, {false, 60, 76}} {
+		inBubble(t, tt.deletesHead, func(t *testing.T) {
+			old := startWithoutJoin(t, new(memmirror.Store), 1).fill()
+			first := old.holdIn(old.dialMirror(), tt.lease*time.Second, 0)
+			old.set("2") // The save has the lock.
+			if old.Crash(0); tt.deletesHead {
+				deleteHead(old.store)
+			}
+			startWithoutJoin(t, old.store, 1).wantLockAfter(first, 0, tt.limit*time.Second)
+		})
+	}
 }
 
 // Processes that each live for 5 s add their waits up.
