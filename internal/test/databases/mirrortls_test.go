@@ -20,7 +20,7 @@ import (
 	"github.com/go-sql-driver/mysql"
 )
 
-// tlsCase has the settings of a URL, and a part of the error from a server that takes only TLS with a private CA.
+// tlsCase has the settings of a URL, and a part of the error that a write then gets.
 type tlsCase struct{ settings, want string }
 
 const (
@@ -67,12 +67,16 @@ func TestMirrorURLUsesTLS(t *testing.T) {
 				s := start(t, append(args, "--skip-networking=0", "--bind-address=127.0.0.1", "--port="+port)...)
 				return "mysql://root@127.0.0.1:" + port + "/" + s.createMirrorTable(t).name + "?"
 			}
-			checkTLS(t, serve("--ssl-cert="+cert, "--ssl-key="+key, "--require-secure-transport=ON"), []tlsCase{
-				{"", connects}, {"ssl-mode=DISABLED", "Error "}, {"ssl-mode=REQUIRED", connects}, {"sslmode=require", connects},
+			url := serve("--ssl-cert="+cert, "--ssl-key="+key, "--require-secure-transport=ON")
+			checkTLS(t, url, []tlsCase{
+				{"", connects}, {"ssl-mode=REQUIRED", connects}, {"sslmode=require", connects},
 				{"ssl-mode=VERIFY_CA", untrusted}, {"ssl-mode=VERIFY_IDENTITY", untrusted}, {"sslaccept=strict", untrusted},
 				{"ssl=true", untrusted}, {"ssl-mode=VERIFY_IDENTITY&tls=private", connects},
 			})
-			if name == "MariaDB" { // MySQL makes itself a certificate.
+			// Without accounts, MariaDB does not insist on TLS. And MySQL without a certificate makes itself one.
+			if name == "MySQL" {
+				checkTLS(t, url, []tlsCase{{"ssl-mode=DISABLED", "insecure transport"}})
+			} else {
 				checkTLS(t, serve("--skip-ssl"), []tlsCase{
 					{"", connects}, {"ssl-mode=REQUIRED", "does not support TLS"}, {"ssl=true&allowFallbackToPlaintext=true", "does not support TLS"},
 				})
