@@ -2,7 +2,7 @@
 # Tests witnesses and mirrors with real stores: ./contrib/witness/stores.sh [minio] [seaweedfs] [kubernetes]
 # It takes these programs on PATH: minio; weed; etcd, kube-apiserver, openssl and curl. All are in conda-forge: minio-server, seaweedfs,
 # etcd, kubernetes-server. SQL databases are tested by: go -C examples/sql test -v -run 'TestSQLWitnessPassesConformance$' .
-# and by: go -C internal/test/databases test -v -run '^TestMirrorIn' . -long
+# and by: go -C internal/test/databases test -v -run '^TestMirror' . -long
 # MinIO before RELEASE.2025-09-06T17-38-46Z fails the test: it accepts If-Match for a missing object.
 # A later MinIO passes, but a distributed one is still unsafe as a witness; see docs/witness.md.
 set -euo pipefail
