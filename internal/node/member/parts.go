@@ -20,8 +20,10 @@ type Owner interface {
 	EventsApplied(events []state.Event)
 	// SnapshotInstalled is called with a state that came from a snapshot, without events.
 	SnapshotInstalled(root *state.State)
-	// Executed is called with a write that will not be sent again, before its result waits for the mirror.
+	// Executed is called with a write whose result has waited for the mirror for a while, and goes on waiting.
 	Executed(session, seq uint64)
+	// StoreError returns why this node's last calls of the mirror's store have failed, or nil.
+	StoreError() error
 }
 
 // Membership is this node's own place in the cell. *join.Joiner implements it. Its methods may be

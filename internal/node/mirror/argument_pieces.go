@@ -13,7 +13,7 @@ package mirror
 //     replaces these changes, or, if they are a seal, in the next copy. A replica overwrites a piece only if, after
 //     reading it, it finds the changes as it knew them, with another nonce than the label, and the name in neither
 //     list. So no later write can list that piece. A late write of a piece has to find the same dead piece, or fails.
-//  14. A replica that continues another's list must know the keys that differ from it (resume.go). A key that has kept
+//  14. A replica that continues another's list must know the keys that differ from it (history.go). A key that has kept
 //     its value since before the saved state has that value in it. A key that has come and gone meanwhile is in a newer
 //     piece, or beside the list. Without such a history, the replica compares all pieces.
 //

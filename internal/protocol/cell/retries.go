@@ -12,17 +12,3 @@ func WithRetryLimit(ctx context.Context) context.Context {
 
 // HasRetryLimit reports whether WithRetryLimit has marked ctx.
 func HasRetryLimit(ctx context.Context) bool { return ctx.Value(retryLimitKey{}) != nil }
-
-type wakeOnlyKey struct{}
-
-// WithWakeOnly marks the context of a watch whose events only make its caller read again. They need not wait for a
-// mirror, because that read does. Otherwise an unsaved child of an election would hide each later leader.
-func WithWakeOnly(ctx context.Context) context.Context {
-	if ctx == nil { // The call refuses it with an error.
-		return nil
-	}
-	return context.WithValue(ctx, wakeOnlyKey{}, true)
-}
-
-// IsWakeOnly reports whether WithWakeOnly has marked ctx.
-func IsWakeOnly(ctx context.Context) bool { return ctx.Value(wakeOnlyKey{}) != nil }

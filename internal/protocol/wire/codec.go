@@ -23,12 +23,12 @@ type raftMessages interface {
 }
 
 type memberCalls interface {
-	KeepAlive | ReadLease | FarewellMessage | Recent | SetBack | WitnessReport | Crash | Tally |
+	KeepAlive | ReadLease | FarewellMessage | Recent | SetBack | WitnessReport | Crash | Tally | SavedCall | SavedAnswer |
 		MemberCall | MemberAnswer | shortMemberCall | shortMemberAnswer | CachedCall | LocalAnswer
 }
 
 type clientCalls interface {
-	Contact | Attached | Patience | Opening | Opened | Owner | WatchCall | Watched |
+	Contact | Attached | Patience | Opening | Opened | Owner | Executed | WatchCall | Watched |
 		Query | Answer | Peek | Peeked | ListCall | MoreCall | Listed | TreeCall | TreePart | CacheCall | CacheAnswer |
 		LocksCall | LocksAnswer | DelaysAnswer | SessionPage | BackupCall | BackupPart
 }

@@ -3,6 +3,7 @@
 package wire
 
 import (
+	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -14,6 +15,7 @@ import (
 // The smallest sizes of the elements of lists: without their strings, bytes and inner lists.
 const (
 	sessionBytes       = 8
+	pathBytes          = 4
 	holdBytes          = 4 + 3*8
 	silentSessionBytes = 2 * 8
 	passedDelayBytes   = 4 + 2*8
@@ -124,6 +126,14 @@ func layout(c *codec.Coder, message any) {
 			d := &m.Delays[i]
 			c.String(&d.Path).U64(&d.Generation).U63(&d.For)
 		}
+	case *SavedCall:
+		c.U64(&m.Saved).U64(&m.Awaited).U64(&m.Unknown)
+	case *SavedAnswer:
+		c.Bool(&m.Holds).Bool(&m.IsRelaxed).U64(&m.Released).Bool(&m.HasPaths)
+		for i := range c.List(&m.Paths, pathBytes) {
+			c.String(&m.Paths[i])
+			c.Require(strings.HasPrefix(m.Paths[i], "/"), "a held path that is not absolute")
+		}
 
 	// Membership.
 	case *shortMemberCall:
@@ -165,6 +175,8 @@ func layout(c *codec.Coder, message any) {
 	case *Owner:
 		c.U8(&m.Kind).U64(&m.Session).U64(&m.Seq).U64(&m.Generation)
 		c.Require(m.Kind != 0 && m.Kind < ownerEnd, "owner of kind %d", m.Kind)
+	case *Executed:
+		c.U64(&m.Session).U64(&m.Seq)
 	case *WatchCall:
 		c.U64(&m.Number).String(&m.Path).Bool(&m.Recursive).U64(&m.From)
 	case *Watched:
@@ -337,7 +349,11 @@ func (m *Query) layout(c *codec.Coder) {
 	c.String(&s.Cell).U64(&s.Epoch).String(&s.Path)
 	layoutMode(c, &s.Mode)
 	c.U64(&s.Generation)
-	c.Bool(&m.Write).Bool(&m.Change).U64(&m.Instance).Bytes(&m.Seal)
+	flag := &m.Write
+	if m.Kind == QueryLeader { // Older members ignore this byte of such a query.
+		flag = &m.OnlyLeader
+	}
+	c.Bool(flag).Bool(&m.Change).U64(&m.Instance).Bytes(&m.Seal)
 }
 
 // layout ends with a trailer, so an Answer must be the last field of any message that has one.
