@@ -90,23 +90,28 @@ func (s *simulation) attachMirror(o *chubby.Options) {
 	}
 	if o.Mirror != nil {
 		o.Mirror, s.hasMirror = simulatedMirror{o.Mirror, s}, true
+		s.mayLoseWrites = s.mayLoseWrites || o.Expect > 0 || o.Sync != chubby.SyncAlways
 		s.grace = max(s.grace, cmp.Or(o.GracePeriod, defaultGrace))
 	}
 }
 
 // killAll kills all processes at once, and lets a call of the holder arrive when the next cell has a holder.
 //
-// A real crash can cost the writes of the last second, which no service can prevent. So the nodes outlive their
-// processes, and save the keys as they close. They are cut off from each other first, so they release no lock, and
-// the next cell begins as after a crash.
+// With Join or a relaxed Sync, a real crash can cost confirmed writes or a LockDelay, which no service can prevent.
+// So those nodes outlive their processes, and save their state as they close. All nodes are cut off from each other
+// first, so they release no lock, and the next cell begins as after a crash.
 func killAll(s *simulation, d draw) {
 	c := s.catch(d, lockHolder, inFlight)
 	s.strike(c.holds, "all replicas are killed%s", c.describe(" while %q is delayed in the network"))
 	s.isolateAll()
+	end := s.cell.Crash
+	if s.mayLoseWrites {
+		end = s.cell.Stop
+	}
 	var closing sync.WaitGroup
 	for _, p := range s.processes {
 		p.die()
-		closing.Go(func() { s.cell.Stop(p.index) })
+		closing.Go(func() { end(p.index) })
 	}
 	closing.Wait()
 	for _, p := range s.processes {

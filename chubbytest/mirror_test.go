@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -158,6 +159,72 @@ func TestMirrorFaultsCostNoWrite(t *testing.T) {
 			t.Errorf("got the gaps %q and the failure: %s", gaps, failure)
 		}
 	})
+}
+
+// slowMirror takes so long for a write that a busy cell always has unsaved writes.
+type slowMirror struct{ chubby.Mirror }
+
+func (m slowMirror) Swap(ctx context.Context, name, version string, value []byte) error {
+	time.Sleep(400 * time.Millisecond)
+	return m.Mirror.Swap(ctx, name, version, value)
+}
+
+// A crash of all replicas in the middle of a save undoes no number that a result or an event has shown.
+func TestCrashOfAllKeepsShownWrites(t *testing.T) {
+	for name, policy := range map[string]chubby.SyncPolicy{"SyncAlways": chubby.SyncAlways, "SyncEverySecond": chubby.SyncEverySecond} {
+		t.Run(name, func(t *testing.T) {
+			trial, mirror := under("crash of all"), slowMirror{chubbytest.NewMirror()}
+			trial.Option = func(o *chubby.Options) { o.Mirror, o.Sync, o.GracePeriod = mirror, policy, 20*time.Second }
+			if failure, gaps := trial.RunWithCell(t, showNumbers); failure != "" || len(gaps) > 0 {
+				t.Errorf("got the gaps %q and the failure: %s", gaps, failure)
+			}
+		})
+	}
+}
+
+// showNumbers is a service whose replicas draw and observe numbers. It fails the test if a number is drawn that
+// somebody has seen before.
+func showNumbers(t *testing.T, cell *chubbytest.Cell) chubbytest.Service {
+	if _, err := cell.Leader().Set(t.Context(), "/number", []byte("0")); err != nil {
+		t.Error(err)
+	}
+	var mu sync.Mutex
+	var newest, checked int64
+	show := func(number int64) int64 {
+		mu.Lock()
+		defer mu.Unlock()
+		newest = max(newest, number)
+		return newest
+	}
+	draw := every(300*time.Millisecond, func(ctx context.Context, p *process, _ chubby.Sequencer) error {
+		seen := show(0)
+		number, err := p.Node.Add(ctx, "/number", 1, 1<<40)
+		if err == nil && number <= seen {
+			t.Errorf("%d is drawn after %d was shown", number, seen)
+		}
+		show(number)
+		return err
+	})
+	return chubbytest.Service{
+		Patience: shortPatience,
+		Main: func(ctx context.Context, p *process) error {
+			go func() {
+				for e := range p.Node.Observe(ctx, "/number") {
+					number, _ := strconv.ParseInt(string(e.Data), 10, 64) // An error shows 0.
+					show(number)
+				}
+			}()
+			go draw(ctx, p, chubby.Sequencer{})
+			return asLeader(every(time.Second, poll))(ctx, p)
+		},
+		Check: func(context.Context) error {
+			before := checked
+			if checked = show(0); checked == before {
+				return errors.New("no number has been drawn since the last check")
+			}
+			return nil
+		},
+	}
 }
 
 // A fenced leader without Join passes all faults, and Simulate adds those of the mirror by itself.

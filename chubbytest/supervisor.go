@@ -62,7 +62,7 @@ func (s *simulation) runMain(ctx context.Context, p *Process) {
 func (s *simulation) supervise() {
 	for _, p := range s.processes {
 		if exited := p.exited.Load(); exited != nil {
-			s.restoreStore() // Otherwise all replicas could exit, and lose the writes that the mirror lacks.
+			s.restoreStore() // Otherwise all replicas could exit, and with mayLoseWrites lose confirmed writes.
 			s.cell.Stop(p.index)
 			if time.Since(*exited) >= restartDelay {
 				s.restart(p)
