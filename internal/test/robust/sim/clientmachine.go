@@ -54,11 +54,17 @@ func (m *clientMachine) suspendAtRandom(ctx context.Context, rng *rand.Rand) {
 	}
 }
 
-// freezeMember makes the machine's latest member look frozen to this machine alone, so the cell
-// stays healthy in every topology. The next misses dials go to that member, whatever their address.
-func (m *clientMachine) freezeMember(misses int) {
+// latestMember returns the host to which the latest connection went.
+func (m *clientMachine) latestMember() string {
 	m.mu.Lock()
-	host := m.mu.lastHost
+	defer m.mu.Unlock()
+	return m.mu.lastHost
+}
+
+// freezeMember makes a member look frozen to this machine alone, so the cell
+// stays healthy in every topology. The next misses dials go to that member, whatever their address.
+func (m *clientMachine) freezeMember(host string, misses int) {
+	m.mu.Lock()
 	m.mu.frozenHost, m.mu.misses = host, misses
 	m.mu.Unlock()
 	m.fleet.logf("%s looks frozen to %s, and gets its next %d dials", host, m.replica.id, misses)

@@ -80,11 +80,19 @@ func (f *fleet) changeTerms() {
 	terms = lockTerms{terms.lease.Round(time.Second), terms.delay.Round(time.Second)}
 	f.logf("%s now has a lease of %v and a lock-delay of %v", longLockPath, terms.lease, terms.delay)
 	c := f.mirror.contenders
+	c.noteTerms(terms)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.endTerms()
 	c.termsLast, c.endTerms = context.WithCancel(c.stopped)
-	c.terms, c.longest = terms, lockTerms{max(c.longest.lease, terms.lease), max(c.longest.delay, terms.delay)}
+	c.terms = terms
+}
+
+// noteTerms is called before the first attempt with these terms.
+func (c *contenders) noteTerms(terms lockTerms) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.longest = lockTerms{max(c.longest.lease, terms.lease), max(c.longest.delay, terms.delay)}
 }
 
 func (c *contenders) longestTerms() lockTerms {
@@ -111,11 +119,17 @@ func unsavedHolds() func(*hold) bool {
 	return func(h *hold) bool { return h.terms != usualTerms && h.grantedAt.After(saved) }
 }
 
+// untilStopped returns a context that also ends when the contenders are stopped.
+func (c *contenders) untilStopped(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	stop := context.AfterFunc(c.stopped, cancel)
+	return ctx, func() { stop(); cancel() }
+}
+
 // run competes for the locks through one client, until ctx ends or the contenders are stopped.
 func (c *contenders) run(ctx context.Context, client *chubby.Client, l *link) {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := c.untilStopped(ctx)
 	defer cancel()
-	defer context.AfterFunc(c.stopped, cancel)()
 	var each sync.WaitGroup
 	defer each.Wait()
 	paths := []string{usualLockPath}
@@ -174,9 +188,24 @@ func (c *contenders) keep(ctx context.Context, client *chubby.Client, h *hold, l
 			}
 		}
 	})
-	for ; held.Err() == nil && h.lock.GoneReason() == nil; pause(held, 200*time.Millisecond) {
+	c.workUntil(held, h)
+}
+
+// workUntil works under a lock until ctx ends or the lock is lost for good. The caller then releases the lock.
+func (c *contenders) workUntil(ctx context.Context, h *hold) {
+	for ; ctx.Err() == nil && h.lock.GoneReason() == nil; pause(ctx, 200*time.Millisecond) {
 		c.work(h)
 	}
+	c.noteRelease(h)
+}
+
+// workOnce works under a lock that the caller releases at once.
+func (c *contenders) workOnce(h *hold) {
+	c.work(h)
+	c.noteRelease(h)
+}
+
+func (c *contenders) noteRelease(h *hold) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	h.released = h.lock.GoneReason() == nil && !h.link.dead.Load()

@@ -64,7 +64,11 @@ func (f *fleet) holdPastFrozenMember(ctx context.Context, c *chubby.Client, m *c
 		m.dns.begin(kind)
 		time.Sleep(dnsRetryTime)
 	}
-	m.freezeMember(misses)
+	host := m.latestMember()
+	if f.hasOneVoter() { // The mirror lists only the voter, which the client asks for the nonvoter in its first seconds.
+		time.Sleep(3*time.Second + m.dialTime)
+	}
+	m.freezeMember(host, misses)
 	if time.Sleep(lease + time.Second); held.Err() != nil {
 		f.fatalf("the holder had to stop in a healthy cell: %v", context.Cause(held))
 	}

@@ -15,7 +15,8 @@ import (
 
 // A fleet with a mirror keeps a journal: numbered transactions that set and delete keys. The number alone decides what a
 // transaction does, and the cell stores it. So the keys of any cell can be checked at any time, whatever the faults are:
-// they must be those after some transaction, and not before the last one that a Raft leader has reported as saved.
+// they must be those after some transaction, and not before the last one that a Raft leader has reported as saved,
+// or that a program has learned of (durable.go).
 
 const (
 	journalDir   = "/journal"
@@ -27,8 +28,14 @@ const (
 // journal is safe for concurrent use.
 type journal struct {
 	mu        sync.Mutex
-	saved     int       // the last transaction that the mirror is known to have
+	saved     savedEntry
 	setBackAt time.Time // reports about earlier transactions are void
+}
+
+// savedEntry is the last transaction that the mirror must have.
+type savedEntry struct {
+	number int
+	why    string
 }
 
 // journalEntry is an acknowledged transaction.
@@ -60,17 +67,30 @@ func applyJournalEntry(keys map[string]string, n int) []chubby.Op {
 	return ops
 }
 
-func (j *journal) lastSaved() int {
+func (j *journal) last() savedEntry {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.saved
+}
+
+// raise notes that the mirror must have a transaction.
+func (j *journal) raise(number int, why string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.raiseLocked(number, why)
+}
+
+func (j *journal) raiseLocked(number int, why string) {
+	if number > j.saved.number {
+		j.saved = savedEntry{number, why}
+	}
 }
 
 // setBack notes that the store has gone back to a backup which has that transaction.
 func (j *journal) setBack(saved int) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.saved, j.setBackAt = saved, time.Now()
+	j.saved, j.setBackAt = savedEntry{saved, "is in the backup"}, time.Now()
 }
 
 // noteSaved takes the status of the Raft leader that has acknowledged the entries, and returns those that it has not saved.
@@ -79,7 +99,7 @@ func (j *journal) noteSaved(s chubby.Status, entries []journalEntry) []journalEn
 	defer j.mu.Unlock()
 	for s.Mirror.Saves && len(entries) > 0 && entries[0].revision <= s.Revision && time.Since(entries[0].at) > s.Mirror.Lag {
 		if entries[0].at.After(j.setBackAt) {
-			j.saved = max(j.saved, entries[0].number)
+			j.raiseLocked(entries[0].number, "was reported as saved")
 		}
 		entries = entries[1:]
 	}
@@ -109,7 +129,9 @@ func (f *fleet) continueJournal(ctx context.Context, p *process) {
 		}
 		call, cancel := context.WithTimeout(ctx, 2*time.Second)
 		result, err := p.node.Txn(call, chubby.Txn{If: []chubby.Cond{chubby.At(journalCount, follows)}, Then: applyJournalEntry(keys, n+1)})
-		cancel()
+		if cancel(); err == nil && result.Succeeded {
+			f.noteShown(n+1, p.id, "Txn")
+		}
 		unsaved = append(unsaved, journalEntry{n + 1, result.Revision, time.Now()})
 		pause(ctx, journalPace)
 		s := p.node.Status()
@@ -123,7 +145,7 @@ func (f *fleet) continueJournal(ctx context.Context, p *process) {
 func (f *fleet) readJournal(ctx context.Context, p *process) (keys map[string]string, epoch uint64, ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	saved, epoch := f.mirror.journal.lastSaved(), p.node.Status().Epoch
+	before, epoch := f.mirror.journal.last(), p.node.Status().Epoch
 	tree, err := p.node.GetTree(ctx, journalDir)
 	if err != nil && !errors.Is(err, chubby.ErrNotFound) || p.link.dead.Load() {
 		return nil, 0, false
@@ -140,9 +162,15 @@ func (f *fleet) readJournal(ctx context.Context, p *process) (keys map[string]st
 		f.errorf("%s has other keys than transaction %d of the journal has left", p.id, count)
 		return nil, 0, false
 	}
-	if count < min(saved, f.mirror.journal.lastSaved()) && !f.ledger.allowsTwoLeaders() {
-		f.errorf("%s has the journal up to transaction %d, although %d was reported as saved", p.id, count, saved)
+	f.checkJournalNumber(p.id, count, before)
+	f.noteShown(count, p.id, "GetTree")
+	return keys, epoch, true
+}
+
+// checkJournalNumber fails the test if a read lacks a transaction that the mirror had before it began, and still has.
+func (f *fleet) checkJournalNumber(reader string, got int, before savedEntry) {
+	if got < min(before.number, f.mirror.journal.last().number) && !f.ledger.allowsTwoLeaders() {
+		f.errorf("%s has the journal up to transaction %d, although %d %s", reader, got, before.number, before.why)
 		f.mirror.journal.setBack(0) // Report it only once.
 	}
-	return keys, epoch, true
 }

@@ -20,7 +20,8 @@ const (
 // ledger records the results that the programs of a fleet received, and checks each later result
 // against them. It is safe for concurrent use.
 type ledger struct {
-	errorf func(format string, args ...any)
+	errorf    func(format string, args ...any)
+	isDurable func() bool
 
 	mu          sync.Mutex
 	lossAllowed bool // the cell may lose its contents, and nodes may stop
@@ -28,7 +29,8 @@ type ledger struct {
 	split       bool // a store has lost writes or is cut off, so two nodes may lead
 	writes      int
 	acked       []write
-	revision    uint64 // the newest acknowledged revision of ledgerHot
+	durable     []write // the acknowledged writes that must outlast the loss of a cell
+	revision    uint64  // the newest acknowledged revision of ledgerHot
 	leaders     map[*process]context.Context
 	resource    fence.Guard
 }
@@ -84,7 +86,9 @@ func (l *ledger) writeOnce(ctx context.Context, p *process) error {
 		path := fmt.Sprint(ledgerDir, "/", number)
 		s, err := p.node.Set(ctx, path, nil)
 		if err == nil {
-			l.runIfChecked(era, func() { l.acked = append(l.acked, write{path, s.Revision, time.Now()}) })
+			w := write{path, s.Revision, time.Now()}
+			l.runIfChecked(era, func() { l.acked = append(l.acked, w) })
+			l.noteDurable(w)
 		}
 		return err
 	}
@@ -96,6 +100,21 @@ func (l *ledger) writeOnce(ctx context.Context, p *process) error {
 		l.runIfChecked(era, func() { l.revision = max(l.revision, s.Revision) })
 	}
 	return err
+}
+
+func (l *ledger) noteDurable(w write) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.isDurable() {
+		l.durable = append(l.durable, w)
+	}
+}
+
+// forgetDurable is called when the mirror's store has lost writes.
+func (l *ledger) forgetDurable() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.durable = nil
 }
 
 // readHot fails the test if a read of ledgerHot is older than an acknowledged write.
@@ -115,7 +134,7 @@ func (l *ledger) readHot(ctx context.Context, id string, c *chubby.Client) {
 // checkWrites returns an error if a node lacks an acknowledged write, or cannot tell.
 func (l *ledger) checkWrites(ctx context.Context, p *process) error {
 	l.mu.Lock()
-	acked := slices.Clone(l.acked)
+	acked := slices.Concat(l.durable, l.acked)
 	l.mu.Unlock()
 	entries, err := p.node.List(ctx, ledgerDir)
 	if err != nil && !errors.Is(err, chubby.ErrNotFound) {
@@ -127,7 +146,7 @@ func (l *ledger) checkWrites(ctx context.Context, p *process) error {
 	}
 	lost := slices.DeleteFunc(acked, func(w write) bool { return has[w.path] })
 	if len(lost) > 0 {
-		return fmt.Errorf("%d acknowledged writes are lost, first %s", len(lost), lost[0].path)
+		return fmt.Errorf("acknowledged writes are lost, first %s", lost[0].path)
 	}
 	return p.node.Check(ctx)
 }

@@ -3,12 +3,14 @@ package sim
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/internal/base/clock"
 )
 
@@ -19,13 +21,17 @@ import (
 
 const (
 	replicasMost = 9
+	servedPath   = "/served"
 
 	shortTerm    = 6 * time.Second  // how long one or two voters work without the store
 	defaultGrace = 45 * time.Second // the same for three or more
 	renewalTime  = 3 * time.Second  // between two renewals of the head
-	headStart    = 8 * time.Second  // for the newest survivor
+	rejoinTime   = 4 * time.Second  // until a survivor has given up its cell
 	hangTime     = 10 * time.Second // until a replica gives up a call of the store
+	loadTime     = time.Minute      // the same for the first reads of a cell, which may be large
 	resumeTime   = 3 * time.Second  // for the next read of the head, a bootstrap and a write
+
+	pieceRetryTime = 4 * time.Second // until a save tries again to write a piece that the store has refused
 )
 
 // dropJoin turns a Deployment with a mirror into a fleet without Join. With replicas of 0, the seed decides its size.
@@ -66,6 +72,17 @@ func (f *fleet) takeoverTime() time.Duration {
 	return (f.mirror.longestTerm + longest.lease + longest.delay) * 17 / 16
 }
 
+// hasOneVoter reports whether the second of two replicas does without a vote.
+func (f *fleet) hasOneVoter() bool {
+	return f.config.noJoin && savesFirst(f) && !f.config.releaseOnCrash && len(f.replicas()) == 2
+}
+
+// noteHeadLost is called when the store has lost its head, or has gone back to an older one.
+func (f *fleet) noteHeadLost() {
+	f.mirror.longestTerm = max(f.mirror.longestTerm, defaultGrace) // A lost head counts as one with the default options.
+	f.mirror.replacedAt = time.Now()                               // A backup may be of a new cell.
+}
+
 // noteEpoch records whether a whole cell has replaced the previous one.
 func (f *fleet) noteEpoch() {
 	m, epoch := f.mirror, f.leaderStatus().Epoch
@@ -83,8 +100,24 @@ func (f *fleet) healTime() time.Duration {
 	return healTime
 }
 
-// awaitService fails the test unless one of the replicas accepts a write within the limit.
-func (f *fleet) awaitService(limit time.Duration, when string, list []*replica) {
+// awaitService fails the test unless one of the replicas accepts a write within the limit. It returns the new value.
+func (f *fleet) awaitService(limit time.Duration, when string, list []*replica) []byte {
+	value := fmt.Append(nil, "at ", time.Since(f.start))
+	f.awaitCall("a write", limit, when, list, func(ctx context.Context, n *chubby.Node) error {
+		_, err := n.Set(ctx, servedPath, value)
+		return err
+	})
+	return value
+}
+
+// awaitLock is awaitService for a lock, which waits for no save.
+func (f *fleet) awaitLock(limit time.Duration, when string, list []*replica) {
+	f.awaitCall("a lock", limit, when, list, func(ctx context.Context, n *chubby.Node) error {
+		return n.WithLock(ctx, "/locks/served", func(context.Context, *chubby.Lock) error { return nil })
+	})
+}
+
+func (f *fleet) awaitCall(what string, limit time.Duration, when string, list []*replica, call func(context.Context, *chubby.Node) error) {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
@@ -92,18 +125,16 @@ func (f *fleet) awaitService(limit time.Duration, when string, list []*replica) 
 	for _, r := range list {
 		writers.Go(func() {
 			for ; ctx.Err() == nil; pause(ctx, 100*time.Millisecond) {
-				if p := r.process.Load(); p != nil {
-					if _, err := p.node.Set(ctx, "/served", nil); err == nil {
-						cancel()
-					}
+				if p := r.process.Load(); p != nil && call(ctx, p.node) == nil {
+					cancel()
 				}
 			}
 		})
 	}
 	if writers.Wait(); ctx.Err() == context.DeadlineExceeded {
-		f.fatalf("none of %v accepts a write within %v %s", list, limit, when)
+		f.fatalf("none of %v accepts %s within %v %s", list, what, limit, when)
 	}
-	f.logf("a write succeeds %v %s; the limit is %v", time.Since(began).Round(time.Millisecond), when, limit)
+	f.logf("%s succeeds %v %s; the limit is %v", what, time.Since(began).Round(time.Millisecond), when, limit)
 }
 
 // allowLossOfUnsaved lets the next cell begin from the mirror, although replicas with newer keys live. They may be cut off.
@@ -155,6 +186,9 @@ func (f *fleet) separate(list []*replica) {
 // cutFromStore lets exactly these machines miss the store. Their calls either all fail at once, or all hang.
 func (f *fleet) cutFromStore(list []*replica) {
 	f.logf("%v miss the store", list)
+	if len(list) > 0 {
+		f.expectLateSaves()
+	}
 	f.mirror.cutHangs.Store(oneIn(f.rng, 2))
 	for _, r := range f.machines() {
 		r.missesMirror.Store(slices.Contains(list, r))

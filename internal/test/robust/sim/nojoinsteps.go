@@ -13,6 +13,7 @@ var noJoinSteps = []step{
 	{name: "cell cut off", fits: always, take: (*fleet).cutOffCell, noFaults: true},
 	{name: "store fails", fits: always, take: (*fleet).failStore, noFaults: true},
 	{name: "one voter reaches the store", fits: hasPeers, take: (*fleet).leaveStoreToOneVoter, noFaults: true},
+	{name: "store access lost", fits: savesFirst, take: (*fleet).replacePausedCell, noFaults: true},
 	{name: "store goes back", fits: always, take: (*fleet).setStoreBackUnderCell, noFaults: true},
 	{name: "store loses the lease", fits: always, take: (*fleet).loseLease, noFaults: true},
 	{name: "any size", fits: always, take: (*fleet).resize},
@@ -29,7 +30,7 @@ var sharedSteps = []string{
 // stepsWithoutJoin has each step as often as seeds choose it.
 func stepsWithoutJoin() []step {
 	shared := slices.DeleteFunc(slices.Clone(steps), func(s step) bool { return !slices.Contains(sharedSteps, s.name) })
-	return slices.Concat(shared, slices.Repeat(noJoinSteps, 3), slices.Repeat(noJoinSteps[:1], 9))
+	return slices.Concat(shared, slices.Repeat(noJoinSteps, 3), slices.Repeat(aimedSteps, 4), slices.Repeat(noJoinSteps[:1], 9))
 }
 
 func hasPeers(f *fleet) bool { return len(f.replicas()) > 1 }
@@ -45,7 +46,7 @@ func (f *fleet) crashCell() {
 	f.removeReplicas(pick(f.rng, killed, powerCut), lost...)
 	limit, survivors := f.takeoverTime()+resumeTime, len(f.replicas())
 	if survivors > 0 {
-		limit += headStart
+		limit += rejoinTime
 	}
 	if survivors == 0 || oneIn(f.rng, 2) {
 		f.startReplicas(f.drawSize() - survivors)
@@ -67,7 +68,7 @@ func (f *fleet) cutOffCell() {
 	f.sleep(5 * time.Second)
 	old, limit := f.replicas(), resumeTime
 	if f.wantedVoters() >= 3 && oneIn(f.rng, 2) {
-		old, limit = f.chooseVictims(old, f.wantedVoters()/2+1), limit+headStart
+		old, limit = f.chooseVictims(old, f.wantedVoters()/2+1), limit+rejoinTime
 	}
 	f.allowLossOfUnsaved()
 	side := f.withSomeClients(old)
@@ -87,8 +88,8 @@ func (f *fleet) cutOffCell() {
 	f.repairAll()
 }
 
-// failStore makes the store fail for all. The cell must work for its term, and continue when the store is back. A replica
-// that waits behind a partition must not count the outage.
+// failStore makes the store fail for all. The cell must grant locks for its term, and continue when the store is back. Writes
+// wait, unless Sync is relaxed. A replica that waits behind a partition must not count the outage.
 func (f *fleet) failStore() {
 	old, epoch, working := f.replicas(), f.leaderStatus().Epoch, f.term()*99/100-renewalTime-time.Second
 	if oneIn(f.rng, 2) {
@@ -101,13 +102,21 @@ func (f *fleet) failStore() {
 	f.setMirrorFault(fault)
 	time.Sleep(min(length, working))
 	if !f.config.longLocks { // A longer lease or lock-delay that is granted now uses up a part of the term.
-		f.awaitService(500*time.Millisecond, "while the term lasts", old)
+		if f.awaitLock(500*time.Millisecond, "while the term lasts", old); !savesFirst(f) {
+			f.awaitService(500*time.Millisecond, "while the term lasts", old)
+		}
+	}
+	if savesFirst(f) {
+		f.checkWriteWaits(pick(f.rng, old...))
 	}
 	time.Sleep(length - working)
 	f.setMirrorFault(mirrorWorks)
 	limit := resumeTime
 	if fault == mirrorHangs {
 		limit += hangTime
+	}
+	if savesFirst(f) {
+		limit += pieceRetryTime
 	}
 	f.awaitService(limit, "after the outage", old)
 	f.sleep(10 * time.Second)
@@ -117,11 +126,12 @@ func (f *fleet) failStore() {
 	}
 }
 
-// leaveStoreToOneVoter cuts all other replicas off from the store, for longer than the cell's term.
+// leaveStoreToOneVoter cuts all other replicas off from the store, for longer than the cell's term. The nonvoter of
+// two replicas stands in as a voter would.
 func (f *fleet) leaveStoreToOneVoter() {
 	var voters []*replica
 	for _, m := range f.leaderStatus().Members {
-		if m.Voter {
+		if m.Voter || f.hasOneVoter() {
 			voters = append(voters, f.findReplica(m.ID))
 		}
 	}
@@ -131,13 +141,24 @@ func (f *fleet) leaveStoreToOneVoter() {
 	f.repairAll()
 }
 
+// replacePausedCell takes the store from all replicas, as a changed password does. Once their cell has paused, a new
+// replica must replace it, although its voters respond.
+func (f *fleet) replacePausedCell() {
+	f.allowDataLoss()
+	f.cutFromStore(f.replicas())
+	time.Sleep(f.takeoverTime())
+	f.awaitService(f.takeoverTime()+hangTime+resumeTime, "beside a paused cell", f.startReplicas(1))
+	f.sleep(10 * time.Second)
+	f.repairAll()
+}
+
 // restoreMirror replaces the store's values by a random backup, or deletes them.
 func (f *fleet) restoreMirror() backup {
 	b := pick(f.rng, append(f.mirror.backups, backup{})...)
-	f.logf("the store goes back to %s", b.values["head"])
+	f.logf("the store goes back to %s", b.values[headName])
+	f.expectLateSaves()
 	f.mirror.store.Restore(b.values)
-	f.mirror.longestTerm = max(f.mirror.longestTerm, defaultGrace) // A lost head counts as one with the default options.
-	f.mirror.replacedAt = time.Now()                               // The backup may be of a new cell.
+	f.noteHeadLost()
 	return b
 }
 
@@ -166,6 +187,8 @@ func (f *fleet) loseLease() {
 	old := f.replicas()
 	f.allowLossOfUnsaved()
 	f.mirror.contenders.excuse(everyHold)
+	f.mirror.durability.endAfter(0)
+	f.ledger.forgetDurable()
 	if oneIn(f.rng, 2) {
 		f.removeReplicas(pick(f.rng, killed, powerCut), old...)
 	} else {
@@ -259,5 +282,5 @@ func (f *fleet) raiseStorm() {
 	}
 	f.repairAll()
 	f.mirror.replacedAt = time.Now()
-	f.awaitService(f.takeoverTime()+hangTime+headStart+resumeTime, "after the storm", f.replicas())
+	f.awaitService(f.takeoverTime()+loadTime+rejoinTime+resumeTime, "after the storm", f.replicas())
 }

@@ -28,6 +28,9 @@ func (f *fleet) countZoneReplicas() []int {
 // wantedVoters returns how many voters a healthy cell has. If the cell spreads its votes, that is
 // the largest number that can be placed so that no zone has half of the votes.
 func (f *fleet) wantedVoters() int {
+	if f.hasOneVoter() {
+		return 1
+	}
 	for voters := votersMost; voters > 0; voters-- {
 		perZone, places := voters, 0
 		if spreadsVotes(f) {
