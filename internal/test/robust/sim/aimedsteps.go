@@ -34,6 +34,11 @@ var aimedEvents = []string{"head closed under faults", "head left open", "takeov
 // isSmall leaves out the fleets in which waiting for a long lease costs too much CPU time.
 func isSmall(f *fleet) bool { return len(f.replicas()) <= 5 }
 
+// grantTime returns how long aimedLockPath may still belong to a holder of an earlier cell.
+func (f *fleet) grantTime() time.Duration {
+	return healTime + 2*f.mirror.contenders.longestTerms().lease
+}
+
 // outsider is a remote client that lives for one step.
 type outsider struct {
 	*chubby.Client
@@ -71,7 +76,7 @@ func (f *fleet) startOutsider(lease time.Duration) *outsider {
 // startHoldingOutsider returns an outsider that has its lock.
 func (f *fleet) startHoldingOutsider(lease time.Duration) *outsider {
 	o := f.startOutsider(lease)
-	if !poll(healTime, 10*time.Millisecond, func() bool { return life.IsClosed(o.granted) }) {
+	if !poll(f.grantTime(), 10*time.Millisecond, func() bool { return life.IsClosed(o.granted) }) {
 		o.stop()
 		f.fatalf("the outsider does not get a free lock")
 	}
@@ -89,7 +94,7 @@ func (o *outsider) stop() {
 func (f *fleet) succeedOutsider(next []*replica) {
 	resume := f.pausePrograms() // saves CPU time
 	defer resume()
-	limit := healTime + 2*f.mirror.contenders.longestTerms().lease
+	limit := f.grantTime()
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	if !poll(limit, time.Second, func() bool {
@@ -135,6 +140,7 @@ func (f *fleet) closeUnderFaults() {
 	side := append(f.withSomeClients(old), waiter.link.replica, reader.link.replica)
 	f.separate(side)
 
+	limit := f.takeoverTime() + healTime
 	ended := f.disturbClose(leader, side)
 	defer func() { <-ended }()
 	var next []*replica
@@ -160,7 +166,7 @@ func (f *fleet) closeUnderFaults() {
 	}
 	if next == nil {
 		next = f.startSuccessors(len(old))
-		f.awaitService(f.takeoverTime()+healTime, "after the close", next)
+		f.awaitService(limit, "after the close", next)
 	}
 	if life.IsClosed(waiter.granted) {
 		f.succeedOutsider(next)
@@ -180,7 +186,7 @@ func (f *fleet) holdUntilClose(r *replica) *task {
 			return nil
 		})
 	})
-	if !poll(healTime+2*f.mirror.contenders.longestTerms().lease, 100*time.Millisecond, func() bool { return life.IsClosed(holds) }) {
+	if !poll(f.grantTime(), 100*time.Millisecond, func() bool { return life.IsClosed(holds) }) {
 		holder.stop()
 		f.fatalf("%s does not get %s", r, aimedLockPath)
 	}

@@ -58,6 +58,14 @@ func (f *fleet) expectLateSaves() {
 	}
 }
 
+// awaitHangingCalls is called when the store works again. Writes may wait for a call that still hangs, so the fault
+// lasts until that call has timed out.
+func (f *fleet) awaitHangingCalls() {
+	if savesFirst(f) {
+		poll(loadTime, 200*time.Millisecond, func() bool { return f.mirror.hanging.Load() == 0 })
+	}
+}
+
 // noteShown records that a program has learned of a transaction of the journal.
 func (f *fleet) noteShown(number int, who, call string) {
 	if f.isDurable() {

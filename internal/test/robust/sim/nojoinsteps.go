@@ -146,8 +146,9 @@ func (f *fleet) leaveStoreToOneVoter() {
 func (f *fleet) replacePausedCell() {
 	f.allowDataLoss()
 	f.cutFromStore(f.replicas())
-	time.Sleep(f.takeoverTime())
-	f.awaitService(f.takeoverTime()+hangTime+resumeTime, "beside a paused cell", f.startReplicas(1))
+	wait := f.takeoverTime() // Nobody counts the head down before the new replica does.
+	time.Sleep(wait)
+	f.awaitService(wait+hangTime+resumeTime, "beside a paused cell", f.startReplicas(1))
 	f.sleep(10 * time.Second)
 	f.repairAll()
 }
