@@ -144,7 +144,7 @@ func (f *fleet) closeUnderFaults() {
 	ended := f.disturbClose(leader, side)
 	defer func() { <-ended }()
 	var next []*replica
-	isClosed := func() bool { return phaseOf([]byte(f.mirror.store.Values()[headName])) == closedHead }
+	isClosed := func() bool { return f.mirror.head().Phase == closedHead }
 	poll(healTime, 10*time.Millisecond, func() bool { return isClosed() || life.IsClosed(ended) })
 	f.removeTrap()
 	if isClosed() && f.config.noJoin { // With Join, the next cell would wait for the old addresses.

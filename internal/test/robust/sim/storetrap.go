@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"encoding/json"
 	"time"
 )
 
@@ -46,7 +45,7 @@ func (f *fleet) removeTrap() {
 
 // springs takes a call that is about to reach the store, and reports whether the trap catches it. A Load has no value.
 func (t *storeTrap) springs(name string, value []byte) bool {
-	if name == headName && phaseOf(value) == t.phase {
+	if name == headName && parseHead(value).Phase == t.phase {
 		t.phase = ""
 	}
 	if t.phase == "" {
@@ -76,11 +75,4 @@ func (l mirrorLink) meetTrap(fate callFate, name string, value []byte, write fun
 		return t.fate
 	}
 	return fate
-}
-
-// phaseOf returns the phase of a stored head.
-func phaseOf(head []byte) string {
-	var h struct{ Phase string }
-	_ = json.Unmarshal(head, &h) // A missing head has no phase.
-	return h.Phase
 }
