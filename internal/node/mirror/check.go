@@ -42,7 +42,7 @@ func (m *Mirror) check(ctx context.Context) error {
 	s := &m.saver
 	s.checked, s.checkedAt, m.hasChecked = (s.checked+1)%(s.names+1), time.Now(), true
 	if at := slices.IndexFunc(s.plan.Pieces, func(p piece) bool { return p.number() == s.checked }); at >= 0 {
-		_, err := m.checkPiece(ctx, s.plan.Pieces[at], loadTimeout)
+		_, err := m.checkPiece(ctx, s.plan.Pieces[at], slowTimeout)
 		return err
 	}
 	return m.emptyUnused(ctx, s.checked)
