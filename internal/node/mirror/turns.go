@@ -53,6 +53,12 @@ func (m *Mirror) keepSaving() {
 		if v.Leads && !m.isInTrouble() && (!slices.Equal(h.Voters, v.Voters) || m.config.Lease != nil && h.Leased != v.isLeased(*h)) {
 			life.Wake(m.headDue)
 		}
+		if m.beginLine(ctx, v) { // A cell that continues from a save without a line would be a stranger to this one.
+			waiting, cancel := context.WithTimeout(ctx, retryInterval)
+			m.config.Replica.AwaitState(waiting, func(root *state.State) bool { return root.Line() != "" })
+			cancel()
+			continue
+		}
 		if m.headTrouble.Load() != nil { // The store fails for all values, so pieces may work as soon as the head does.
 			s.refusal.since = s.refusal.last
 		}
