@@ -35,8 +35,23 @@ func TestConfirmedWriteSurvivesCrashOfAll(t *testing.T) {
 			for path, value := range map[string]string{"/gone": "", "/count": "7", "/k": "2"} {
 				h.wantValue(path, value)
 			}
+			isKept, warns := h.Node(0).Status().Bootstrap.KeptConfirmed, strings.Contains(h.log.takeLosses(), "may be missing")
+			if isKept != (tt.expect == 0) || warns == isKept {
+				t.Errorf("KeptConfirmed is %v, and the log warns of missing writes: %v", isKept, warns)
+			}
 		})
 	}
+}
+
+// The first save of a mirror has the cell's line, so a cell that continues from it is no stranger to the first one.
+func TestFirstSaveHasLine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := startWithoutJoin(t, new(memmirror.Store), 1)
+		m.set("1")
+		if saved := m.store.Values()["copy"]; !strings.Contains(saved, `"Line":"`) || strings.Contains(saved, `"Line":""`) {
+			t.Errorf("the copy begins with %.200q, want a label with a line", saved)
+		}
+	})
 }
 
 func isSecond(e chubby.Entry, _ error) bool { return string(e.Data) == "2" }
