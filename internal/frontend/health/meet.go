@@ -84,6 +84,9 @@ func describeMeetWait(n *chubby.Status) (cause, fix string) {
 func adviseTakeover(survivor *chubby.Status, running string) string {
 	const cutOff = ". If they are still running, find out why "
 	keep := "; do not restart " + running + ", because the mirror may lack the newest writes"
+	if survivor.Settings["Sync"] == "SyncAlways" {
+		keep = "; do not restart " + running + ", because that does not shorten the wait"
+	}
 	if _, left, ok := strings.Cut(survivor.Mirror.Waits, cure.TakesOver); ok {
 		return "if those replicas have exited, wait, because" + cure.TakesOver + Escape(left) + keep + cutOff + running + " cannot reach them"
 	}
