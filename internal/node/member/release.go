@@ -58,6 +58,17 @@ func (n *Node) AwaitWriters(ctx context.Context) {
 	n.AwaitState(ctx, func(root *state.State) bool { return n.held == nil || n.held.HaveWritersReturned(root.Revision()) })
 }
 
+// StillLeads reports whether this node is the Raft leader, and no later one had been elected when the call began.
+// While calls are frequent, a read lease spares them the round trip.
+func (n *Node) StillLeads(ctx context.Context) bool {
+	term := n.proposer.route().term
+	if term == nil || n.VotesAlone() {
+		return term != nil
+	}
+	_, err := term.LocalIndex(ctx)
+	return err == nil
+}
+
 // SaveRisk returns why a crash of all replicas could undo confirmed writes, although this node has SyncAlways or its
 // Raft leader has. The zero value means that it knows no reason.
 func (n *Node) SaveRisk() risk.Risk {

@@ -9,6 +9,7 @@
 //	watcher   the member's end: it reads the names, and checks how the stream ends
 //	line      the holder's end of one lifeline
 //	holder    keeps two lifelines of a process, and says whether it has crash detection
+//	mark      the proof for the next process on the same machine
 //
 // The package dials nothing and ends no session. Package transport opens the connections, and
 // package member brings a [Proof] to the Raft leader.

@@ -1,0 +1,158 @@
+package leadership
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/chubbygo/chubby/internal/base/life"
+	"github.com/chubbygo/chubby/internal/base/pace"
+	"github.com/chubbygo/chubby/internal/protocol/cache"
+	"github.com/chubbygo/chubby/internal/protocol/witness"
+	"github.com/chubbygo/chubby/internal/state"
+	"github.com/chubbygo/chubby/internal/state/command"
+)
+
+// Roll names all who can grant in a cell without Join, and bounds what outlives them. A Raft leader with
+// ReleaseOnCrash puts it into the mirror's head; mirror/strike.go has the argument.
+type Roll struct {
+	Stamp  uint64 // the term, and in the lower half how often the roll has grown in it
+	Voters []string
+	Owed   time.Duration `json:",omitempty"` // the longest lease of anybody else, plus Delay
+	Delay  time.Duration `json:",omitempty"` // the longest lock-delay
+}
+
+// FirstStamp is the stamp of a replica that has led no term. It is below that of every Roll.
+const FirstStamp = 1
+
+// rollKeeper is a term's Roll. It covers the state, and all that the term has admitted.
+type rollKeeper struct {
+	changed chan struct{} // cap 1: the voters may have changed, or a session has ended
+	mu      struct {
+		sync.Mutex
+		stamp, announced uint64
+		voters           []string // never changed in place
+		owed             promise
+	}
+}
+
+func (t *Term) keepsRoll() bool { return t.node.Head != nil && t.node.Head.Announce != nil }
+
+// setRollLocked replaces the roll. It reports whether the term may promise what the new one allows.
+func (t *Term) setRollLocked(voters []string, owed promise) bool {
+	r, l := &t.roll.mu, t.node.Head
+	isNew := func(id string) bool { return !slices.Contains(r.voters, id) }
+	if r.stamp == 0 || owed.lease > r.owed.lease || owed.delay > r.owed.delay || slices.ContainsFunc(voters, isNew) {
+		r.stamp = max(r.stamp+1, t.number<<32)
+	}
+	if r.stamp != r.announced || owed != r.owed || !slices.Equal(voters, r.voters) {
+		r.voters, r.owed = voters, owed
+		l.Roll.Store(&Roll{r.stamp, voters, owed.lease + owed.delay, owed.delay})
+		life.Wake(l.Due)
+	}
+	if r.stamp != r.announced && l.Announce(r.stamp) {
+		r.announced = r.stamp
+	}
+	return r.stamp == r.announced
+}
+
+// admitToRoll reports whether a command may promise this lease and lock-delay. It does not wait for the store.
+func (t *Term) admitToRoll(raw []byte, lease, delay time.Duration) bool {
+	if !t.keepsRoll() || lease == 0 && delay == 0 {
+		return true
+	}
+	r := &t.roll.mu
+	r.Lock()
+	defer r.Unlock()
+	owed := promise{r.owed.lease, max(r.owed.delay, delay)}
+	if lease > 0 && !slices.Contains(r.voters, command.OpeningReplica(raw)) {
+		owed.lease = max(owed.lease, lease, cache.LeaderLease)
+	}
+	return t.setRollLocked(r.voters, owed)
+}
+
+// enroll reports whether a member may get a vote. The caller holds the slot.
+func (t *Term) enroll(id raft.ServerID) bool {
+	if !t.keepsRoll() || witness.Is(id) {
+		return true
+	}
+	return t.awaitRoll(func() bool {
+		r := &t.roll.mu
+		r.Lock()
+		defer r.Unlock()
+		voters := append(slices.Clone(r.voters), string(id))
+		slices.Sort(voters)
+		return t.setRollLocked(slices.Compact(voters), r.owed)
+	})
+}
+
+// countRoll takes the roll from the state. It reports false while a command or a change of members is in flight.
+func (t *Term) countRoll() bool {
+	r := &t.roll.mu
+	r.Lock()
+	defer r.Unlock()
+	conf, isCommitted := t.changer.checkedConfiguration()
+	if !isCommitted || r.announced != 0 && !t.node.Log.Idle() {
+		return false
+	}
+	var voters []string
+	for _, s := range witness.Nodes(conf).Servers {
+		if s.Suffrage == raft.Voter {
+			voters = append(voters, string(s.ID))
+		}
+	}
+	slices.Sort(voters)
+	root := t.node.Root()
+	_, delay := root.LongestPromises()
+	owed := promise{delay: millis(delay)}
+	for s := range root.Sessions() {
+		if !slices.Contains(voters, command.ReplicaOf(s.Node, root.SessionNonce(s.ID))) {
+			owed.lease = max(owed.lease, millis(s.Lease), cache.LeaderLease)
+		}
+	}
+	return t.Stands() && t.setRollLocked(voters, owed)
+}
+
+// awaitRoll calls try until it succeeds, or the term ends.
+func (t *Term) awaitRoll(try func() bool) bool {
+	for pause := (pace.Backoff{Min: time.Millisecond, Max: leaseTick}); t.keepsRoll() && !try(); {
+		if !life.Sleep(t.ctx, pause.Next()) || !t.Stands() {
+			return false
+		}
+	}
+	return true
+}
+
+// runRoll shrinks the roll after a change of members or the end of a session, and while lock-delays may have ended.
+// Each new roll costs a write of the head, so the pauses grow while remote clients keep coming and going.
+func (t *Term) runRoll() {
+	for pause := (pace.Backoff{Min: pace.Retry, Max: 2 * time.Second}); t.keepsRoll(); {
+		select {
+		case <-t.roll.changed:
+		case <-time.After(recountTime):
+			if pause.Reset(); !t.owes() {
+				continue
+			}
+		case <-t.ctx.Done():
+			return
+		}
+		hasOwed := t.owes()
+		if t.awaitRoll(t.countRoll); hasOwed {
+			life.Sleep(t.ctx, pause.Next())
+		}
+	}
+}
+
+func (t *Term) owes() bool {
+	r := t.node.Head.Roll.Load()
+	return r != nil && r.Owed > 0
+}
+
+// noteEndedSessions lets the roll shrink at once, so that a command such as "chubby set" delays no takeover after it.
+func (t *Term) noteEndedSessions(events []state.Event) {
+	if t.keepsRoll() && t.owes() && slices.ContainsFunc(events, func(e state.Event) bool { return e.Kind == state.SessionEnded }) {
+		life.Wake(t.roll.changed)
+	}
+}
