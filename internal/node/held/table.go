@@ -72,13 +72,20 @@ func (t *Table) MayHold(revision uint64) bool {
 func (t *Table) Add(before *state.State, events []state.Event, after time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	overtaken := map[string]command.Entry{} // by a release, which can arrive before its entry
 	for _, e := range events {
-		if !e.Lasts || e.Revision <= t.mu.released { // A release can overtake its entry.
+		if !e.Lasts {
+			continue
+		}
+		if e.Revision <= t.mu.released {
+			overtaken[e.Path] = e.Entry()
 			continue
 		}
 		if p := t.mu.paths[e.Path]; p.at <= t.mu.released {
-			p.previous, _ = before.Get(e.Path)
-			p.hasPrevious = true
+			if p.previous, p.hasPrevious = overtaken[e.Path]; !p.hasPrevious {
+				p.previous, _ = before.Get(e.Path)
+				p.hasPrevious = true
+			}
 			t.mu.paths[e.Path] = p
 		}
 		if e.Revision != t.mu.newest {
@@ -207,8 +214,8 @@ func (t *Table) wakeWaiters() {
 
 func (t *Table) publishOldest() {
 	switch {
-	case t.mu.unknown > t.mu.released:
-		t.oldest.Store(t.mu.released + 1)
+	case t.mu.unknown > t.mu.released, len(t.mu.queue) > 0 && t.mu.queue[0].Kind == 0:
+		t.oldest.Store(t.mu.released + 1) // The changes in a snapshot can be of any revision that is not released.
 	case len(t.mu.queue) > 0:
 		t.oldest.Store(t.mu.queue[0].Revision)
 	default:

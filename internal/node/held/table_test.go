@@ -135,6 +135,36 @@ func TestTableShowsEarlierStates(t *testing.T) {
 	}
 }
 
+// The changes in a snapshot are older than the snapshot, so no unreleased state may show their paths.
+func TestTableHoldsNamedPathsBeforeSnapshot(t *testing.T) {
+	r := newRig(t)
+	r.set("/b", "1")
+	r.set("/a/x", "1")
+	r.AddUnknown(r.revisions[1])
+	r.Narrow(r.Unknown(), []string{"/b"})
+	if r.Holds("/b", r.revisions[0], command.ReachEntry) == nil || r.Oldest() > r.revisions[0] {
+		t.Errorf("the write of revision %d counts as released, and the oldest is %d", r.revisions[0], r.Oldest())
+	}
+}
+
+// A release overtakes the first of two writes that are applied together. That write is then the previous entry.
+func TestTableShowsWriteThatReleaseHasOvertaken(t *testing.T) {
+	r := newRig(t)
+	before := r.machine.State()
+	r.Release(before.Revision() + 1)
+	for i, value := range []string{"1", "2"} {
+		c := command.Command{Kind: command.KindSet, Path: "/b", Data: []byte(value)}
+		if _, err := r.machine.Apply(before.Index()+1+uint64(i), 1, command.Append(nil, &c)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, events := r.machine.Publish()
+	r.Add(before, events, 0)
+	if got, want := r.describe(), "/* /b=1"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 // Paths names each held path once, and refuses where the list would be incomplete.
 func TestTableNamesItsPaths(t *testing.T) {
 	r := newRig(t)

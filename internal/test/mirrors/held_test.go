@@ -182,6 +182,24 @@ func TestReplicaFromSnapshotHoldsOnlyUnsavedKeys(t *testing.T) {
 	})
 }
 
+// A replica has got an unsaved write in a snapshot of a later revision, and then leads. It does not release that write.
+func TestRaftLeaderFromSnapshotReleasesNothingUnsaved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := startHolding(t, 3)
+		leader, i := h.Leader(), h.Index(h.someFollower())
+		h.blockSaves()
+		h.setUnsaved(leader.Client, "/k", "2")
+		h.check(errorOf(leader.Lock(h.within(time.Second), "/lock")))
+		h.check(leader.Snapshot(h.within(time.Second)))
+		h.Restart(i)
+		h.check(h.Node(i).WaitReady(h.within(time.Minute)))
+		h.check(leader.TransferLeadership(h.within(10*time.Second), h.Node(i).Status().ID))
+		if looks["Get"](h.within(5*time.Second), leader.Client) {
+			t.Error("the former Raft leader shows the unsaved write")
+		}
+	})
+}
+
 // More changes wait than a member can list. Nobody sees them, the leader stays known, and afterwards all are there.
 func TestFloodOfUnsavedWritesStaysHidden(t *testing.T) {
 	slow.SkipUnlessEnabled(t)
