@@ -131,6 +131,8 @@ func (n *Node) awaitAnswer(ctx context.Context, q *wire.Query, root *state.State
 	case q.Kind == wire.QueryLock, q.Kind == wire.QueryGrant, q.Kind == wire.QueryHolds,
 		n.holds(q.Path, root.Revision(), command.ReachTree) == nil:
 		return root, nil
+	case q.Kind == wire.QueryLists && n.held.Holds(q.Path, root.Revision(), command.ReachEntry) == nil: // It shows no children.
+		return root, nil
 	case q.Kind == wire.QueryList:
 		return root, n.awaitRelease(ctx, root.Revision(), command.ReachTree, q.Path)
 	case q.Kind != wire.QueryLeader:

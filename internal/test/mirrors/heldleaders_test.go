@@ -112,7 +112,19 @@ func TestLeaderWithoutValuePassesUnsavedProgress(t *testing.T) {
 		if info, err := clients[1].Leader(h.within(time.Second), "/k"); err == nil {
 			t.Errorf("Leader shows the unsaved value %q", info.Value)
 		}
+		h.wantQuick("calls that show no key", time.Second, func(ctx context.Context) error {
+			_, _, err := clients[1].Candidates(ctx, "/k")
+			return errors.Join(err, errorOf(clients[1].Epoch(ctx)), errorOf(clients[1].ACLInfo(ctx, "/")))
+		})
 		h.check(l.Resign(h.within(time.Second)))
+		hasLed := false
+		err = clients[1].RunLeader(h.within(10*time.Second), "/k", nil, func(context.Context, *chubby.Leadership) error {
+			hasLed = true
+			return nil
+		}, chubby.Priority(1))
+		if !hasLed {
+			t.Errorf("a candidate with a priority has not led: %v", err)
+		}
 		for _, c := range clients {
 			if _, err := c.Leader(h.within(time.Second), "/k"); !errors.Is(err, chubby.ErrNotElected) {
 				t.Errorf("got %v, want ErrNotElected", err)
@@ -134,6 +146,11 @@ func TestLeaderWithoutValuePassesUnsavedProgress(t *testing.T) {
 			if looks["Observe"](h.within(time.Second), c) {
 				t.Error("Observe shows the unsaved write")
 			}
+		}
+		h.check(l.Publish(h.within(time.Second), []byte("address")))
+		h.check(errorOf(clients[0].Leader(h.within(time.Second), "/k")))
+		if e, err := clients[0].FastGet(h.within(time.Second), "/k"); string(e.Data) != "address" {
+			t.Errorf("FastGet returned %q, %v; want the published value", e.Data, err)
 		}
 	})
 }
