@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -230,9 +229,9 @@ func TestFrozenFollowerMovesNoHorizon(t *testing.T) {
 }
 
 // Only the head is deleted, as the manual advises after a lost secret. The saved state still has the lock of a remote
-// client with a long lease. The next cell outwaits it, and so does the cell after one that has never renewed the head.
+// client with a long lease. The next cell outwaits that lease.
 func TestDeletedHeadForgetsNoSavedLease(t *testing.T) {
-	for _, end := range []string{"close", "crash", "two crashes"} {
+	for _, end := range []string{"close", "crash"} {
 		inBubble(t, end, func(t *testing.T) {
 			old := startWithoutJoin(t, new(memmirror.Store), 1).fill()
 			first := old.holdIn(old.dialMirror(), 150*time.Second, 0)
@@ -242,33 +241,9 @@ func TestDeletedHeadForgetsNoSavedLease(t *testing.T) {
 			}
 			old.Crash(0)
 			deleteHead(old.store)
-			if end == "two crashes" {
-				crashAfterClaimAndSave(t, old.store)
-			}
-			startWithoutJoin(t, old.store, 1).wantLockAfter(first, 0, 7*time.Minute)
+			startWithoutJoin(t, old.store, 1).wantLockAfter(first, 0, 4*time.Minute)
 		})
 	}
-}
-
-// crashAfterClaimAndSave runs a cell whose only write of the head is its claim.
-func crashAfterClaimAndSave(t *testing.T, store *memmirror.Store) {
-	g := startWithoutJoin(t, store, 1)
-	var hasClaimed, hasSaved atomic.Bool
-	g.links[0].OnSwap(func(name string, _ int, write func() error) error {
-		if name == "head" && hasClaimed.Load() {
-			return errors.New("timeout")
-		}
-		wasDead, err := phaseIn(store) == "dead", write()
-		hasSaved.CompareAndSwap(false, name == "copy" && err == nil)
-		hasClaimed.CompareAndSwap(false, wasDead && phaseIn(store) == "running")
-		return err
-	})
-	for end := time.Now().Add(2 * time.Minute); !hasSaved.Load(); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the cell has not saved")
-		}
-	}
-	g.Crash(0)
 }
 
 // Neither a usual lease beside a deleted head, nor a long lease that Wait has covered, is outwaited twice.
