@@ -40,6 +40,7 @@ func TestDecideFollowsOwnerAndRole(t *testing.T) {
 		"follower":                  {observer{quiet: silence - 1}, headIn(running, own), follower, leave},
 		"follower, silent head":     {observer{quiet: silence}, headIn(running, own), follower, renew},
 		"follower, doubted head":    {observer{}, headIn(doubted, own), follower, renew},
+		"follower, closed head":     {observer{}, headIn(closed, own), follower, leave},
 		"follower that stands in":   {observer{id: "other", standsIn: true}, headIn(running, own), follower, renew},
 		"follower that is relieved": {observer{id: "self", standsIn: true}, headIn(running, own), follower, leave},
 		"another Cell":              {observer{}, headIn(closed), leader, stayAway},

@@ -2,7 +2,6 @@ package mirrors
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"testing"
 	"time"
@@ -11,32 +10,28 @@ import (
 	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
-// A deploy closes three replicas of six on machines that are short of CPU: for 8 s, only three replicas run at a
-// time. The other three mostly keep the cell. They cannot always, because a replica may hear from nobody for 5 s.
-func TestCloseOutwaitsVotersThatRunInTurns(t *testing.T) {
+// A deploy closes three replicas of six on machines that are short of CPU. At first no two replicas run at the same
+// time, and then, for some turns of a second, no quorum does. The other three keep the cell.
+func TestCloseOutwaitsVotersThatRespondInTurns(t *testing.T) {
 	slow.SkipUnlessEnabled(t)
-	const attempts = 20
-	kept := 0
-	sweep(t, attempts, attempts, func(t *testing.T, _ int, r *rand.Rand) {
-		g := startWithoutJoin(t, new(memmirror.Store), 6, defaultTimeouts).fill()
-		var turns sync.WaitGroup
-		turns.Go(func() {
-			for range 16 {
-				stalled := r.Perm(6)[:3]
-				all(func(i int) { g.Stall(stalled[i]) })
-				time.Sleep(500 * time.Millisecond)
-				all(func(i int) { g.Resume(stalled[i]) })
+	for _, tt := range []struct {
+		alone time.Duration
+		turns int
+	}{{3500 * time.Millisecond, 0}, {time.Second, 9}} {
+		inBubble(t, tt.turns, func(t *testing.T) {
+			g := startWithoutJoin(t, new(memmirror.Store), 6, defaultTimeouts).fill()
+			g.Partition([]int{0}, []int{1}, []int{2}, []int{3}, []int{4}, []int{5})
+			var closing sync.WaitGroup
+			closing.Go(func() { all(g.Stop) })
+			time.Sleep(tt.alone)
+			for turn := range tt.turns {
+				g.Partition([]int{turn % 3, 4, 5}, []int{(turn + 1) % 3, (turn + 2) % 3, 3})
+				time.Sleep(time.Second)
 			}
+			g.Heal()
+			closing.Wait()
+			g.want("1", 10*time.Second)
 		})
-		time.Sleep(time.Second)
-		all(func(i int) { _ = g.Node(i).Close() }) // Stop would end the stall.
-		turns.Wait()
-		if _, err := g.Node(3).Set(g.within(10*time.Second), "/k", nil); err == nil {
-			kept++
-		}
-	})
-	if t.Logf("%d of %d attempts have kept the cell", kept, attempts); kept < attempts/2 {
-		t.Error("want at least half")
 	}
 }
 
