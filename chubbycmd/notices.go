@@ -46,7 +46,7 @@ func (c *invocation) notify(format string, args ...any) {
 	}
 }
 
-var urlPasswordPattern = regexp.MustCompile(`(?i)((?:postgres|postgresql|mysql|mariadb):/+[^\s:@/]*:)\S+(@)|([?&]password=)[^\s&]+`)
+var urlPasswordPattern = regexp.MustCompile(`(?i)((?:postgres|postgresql|mysql|mariadb):/+[^\s:/]*:)[^\n/]*\S*(@)|([?&]password=)[^\s&]+`)
 
 // hideURLPasswords removes the passwords of databases, because an error quotes a URL that is in the wrong place,
 // such as --addrs in place of --mirror.

@@ -9,7 +9,10 @@ import (
 // No error repeats the password of a database's URL, even if the URL is in the wrong place.
 func TestErrorsHideDatabasePassword(t *testing.T) {
 	t.Chdir(t.TempDir())
-	for _, url := range []string{"postgres://app:Zq7@Lw2@db.invalid/shop#orders", "mysql://db.invalid/shop?password=Zq7Lw2#orders"} {
+	for _, url := range []string{
+		"postgres://app:Zq7@Lw2@db.invalid/shop#orders", "mysql://db.invalid/shop?password=Zq7Lw2#orders",
+		"postgres://app@server:Zq7 Lw2@db.invalid/shop#orders",
+	} {
 		for _, args := range [][]string{
 			{url}, {"status", url}, {"status", "--addrs", url}, {"status", "--mirror=" + url}, {"serve", "--witness", url},
 			{"backup", "--mirror", url, "--mirror", url + "2", "file"}, {"backup", "--mirror", url, url + "/"},

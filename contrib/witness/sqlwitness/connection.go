@@ -123,7 +123,8 @@ func (p *sharedPool) checkIdle() {
 	}
 }
 
-// wasClosed reports whether err says that the connection is closed, and that the statement was not sent.
+// wasClosed reports whether err says that the connection is closed, so that another one should be tried. lib/pq may have
+// sent the statement, but a write has a condition that only one copy can meet.
 func wasClosed(err error) bool {
 	return errors.Is(err, driver.ErrBadConn) || errors.Is(err, sql.ErrConnDone)
 }

@@ -21,7 +21,7 @@ func init() {
 	sqlurl.NewMirror = func(source *sqlurl.Source) (any, error) {
 		m, err := NewMirror(nil, source.Name)
 		if err == nil {
-			m.description, m.server.ownsSessions = source.Description, true
+			m.description, m.server.ownsSessions, m.server.searchPath = source.Description, true, source.SearchPath
 			m.base.pool = newOwnPool(source, m.server)
 		}
 		return m, err

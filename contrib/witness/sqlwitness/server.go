@@ -32,10 +32,12 @@ const (
 	// defaultSchemaSQL ignores SET search_path and SET ROLE, which another client of a pooler may have left in the
 	// session. NULL resets a setting for this statement, and the empty prefix makes that happen before the search.
 	defaultSchemaSQL = `SELECT relnamespace::regnamespace::text, false, 1 FROM pg_class WHERE oid = (SELECT to_regclass(
-		left(set_config('role', NULL, true) || set_config('search_path', NULL, true), 0) || 'chubby_witness'))`
+		left(set_config('role', NULL, true) || set_config('search_path', NULLIF($1, ''), true), 0) || 'chubby_witness'))`
 	// sessionSchemaSQL also says whether SET search_path or SET ROLE may have chosen the table, and among how many.
+	// A role that the user has by default, from ALTER ROLE, is no such choice.
 	sessionSchemaSQL = `SELECT relnamespace::regnamespace::text,
-		setting <> reset_val OR current_user <> session_user AND relnamespace = to_regnamespace(quote_ident(current_user)),
+		setting <> reset_val OR current_user <> session_user AND relnamespace = to_regnamespace(quote_ident(current_user))
+			AND current_setting('role') <> set_config('role', NULL, true),
 		(SELECT count(*) FROM pg_class WHERE relname = 'chubby_witness')
 		FROM pg_class, pg_settings WHERE oid = to_regclass('chubby_witness') AND name = 'search_path'`
 	// databaseSQL is MySQL's form of the two. There, usesSQL tells whether USE may have chosen the table.
@@ -53,7 +55,8 @@ var (
 
 // server is what a mirror has learned about its database.
 type server struct {
-	ownsSessions bool // no program sets anything in them
+	ownsSessions bool   // no program sets anything in them
+	searchPath   string // from the URL
 	dialect      atomic.Pointer[dialect]
 	table        atomic.Pointer[table]
 	// hasWritable says that a connection has led to a primary. Only until then may reads go to a standby, as for a
@@ -102,10 +105,10 @@ func (s *server) askTable(ctx context.Context, c *sql.Conn, name string) (t tabl
 		return t, err
 	}
 	s.dialect.Store(new(t.dialect))
-	query := databaseSQL
+	query, args := databaseSQL, []any(nil)
 	switch {
 	case t.dialect == postgres && s.ownsSessions:
-		query = defaultSchemaSQL
+		query, args = defaultSchemaSQL, []any{s.searchPath}
 	case t.dialect == postgres:
 		query = sessionSchemaSQL
 	case t.dialect != mysql:
@@ -113,7 +116,7 @@ func (s *server) askTable(ctx context.Context, c *sql.Conn, name string) (t tabl
 	}
 	var hasMoved, hasRows bool
 	var tables, uses int
-	if err = c.QueryRowContext(ctx, query).Scan(&t.schema, &hasMoved, &tables); errors.Is(err, sql.ErrNoRows) {
+	if err = c.QueryRowContext(ctx, query, args...).Scan(&t.schema, &hasMoved, &tables); errors.Is(err, sql.ErrNoRows) {
 		return t, errNoTable
 	}
 	if err == nil && t.dialect == mysql && tables > 1 && !s.ownsSessions {
@@ -126,7 +129,28 @@ func (s *server) askTable(ctx context.Context, c *sql.Conn, name string) (t tabl
 		err = fmt.Errorf("SET or USE has led this connection to %s, and other schemas have the table too, so a second cell "+
 			"could begin here; name the schema in the connection string, or open the mirror by its URL", t.schema)
 	}
+	if err == nil && !hasRows && t.dialect == postgres && s.ownsSessions && s.searchPath == "" {
+		err = checkSessionTable(ctx, c, name, t)
+	}
 	return t, err
+}
+
+// checkSessionTable refuses to begin a mirror in the default table if a pooler leads to another table that has it.
+func checkSessionTable(ctx context.Context, c *sql.Conn, name string, byDefault table) error {
+	t := table{dialect: postgres}
+	var hasRows bool
+	err := c.QueryRowContext(ctx, sessionSchemaSQL).Scan(&t.schema, new(bool), new(int))
+	if errors.Is(err, sql.ErrNoRows) || t == byDefault {
+		return nil
+	}
+	if err == nil {
+		err = c.QueryRowContext(ctx, t.qualify(fmt.Sprintf(hasRowsSQL, name))).Scan(&hasRows)
+	}
+	if hasRows {
+		return fmt.Errorf("the default schema %s lacks this mirror, but SET has led this connection to %s, which has it, "+
+			"so a second cell could begin here; add search_path=SCHEMA to the URL", byDefault.schema, t.schema)
+	}
+	return err
 }
 
 // isRemote reports whether the mirror knows that connections lead to a server. A witness never asks.

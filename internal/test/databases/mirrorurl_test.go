@@ -169,6 +169,23 @@ func TestMirrorIgnoresTenantsTable(t *testing.T) {
 	}
 }
 
+// If the pooler chooses the schema, as with connect_query, a URL starts no second cell, and can name the schema.
+func TestMirrorURLFindsSchemaBehindPgBouncer(t *testing.T) {
+	needServers(t)
+	t.Parallel()
+	s := startPostgresForPgx(t)
+	d, pooler := s.createMirrorTable(t), s.startPooler(t, s.dir, "default_pool_size = 1\nignore_startup_parameters = lock_timeout")
+	execAll(t, d.db, "CREATE SCHEMA prod", "CREATE TABLE prod.chubby_witness (LIKE chubby_witness INCLUDING ALL)",
+		"GRANT USAGE ON SCHEMA prod TO app", "GRANT ALL ON prod.chubby_witness TO app")
+	url := "postgres://app@/" + d.name + "?port=5432&search_path=prod&host="
+	must(t, overwrite(t.Context(), openURL(t, url+s.dir), "head", "first"))
+	wantHead(t, openURL(t, url+pooler.dir), "first")
+
+	execAll(t, pooler.open(t, pooler.dir, d.name, patient), "SET search_path TO prod")
+	_, _, err := d.openByURL(t, pooler.dir).Load(bounded(t), "head")
+	wantText(t, err, "add search_path")
+}
+
 // A mirror with a URL keeps its connection while the service's own queries take all others.
 func TestMirrorURLOutlastsFullServer(t *testing.T) {
 	needServers(t)

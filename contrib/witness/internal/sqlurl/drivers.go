@@ -43,7 +43,8 @@ func (d database) forPostgres(drivers []string) (driver, source string, err erro
 		driver = "postgres"
 		settings.Set("binary_parameters", "yes")
 	}
-	if mode != tlsUnset { // Otherwise PGSSLMODE or the driver's default applies, as for the program's own pool.
+	settings.Del("search_path") // See Source.SearchPath.
+	if mode != tlsUnset {       // Otherwise PGSSLMODE or the driver's default applies, as for the program's own pool.
 		setDefault(settings, "sslmode", driverModes[mode].postgres)
 	}
 	if strings.Contains(d.host+settings.Get("host"), ",") { // so that the driver skips standbys and dead hosts

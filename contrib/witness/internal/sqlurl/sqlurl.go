@@ -16,6 +16,7 @@ var NewMirror func(*Source) (any, error)
 type Source struct {
 	Name        string // of the mirror
 	Description string // for logs
+	SearchPath  string // of PostgreSQL. The driver does not get it, because PgBouncer refuses it, or turns it into a SET.
 	// Open returns a new pool, which has not connected yet.
 	Open func() (*sql.DB, error)
 	// Hide returns the error of a connection attempt without the password, and without a cause. Drivers
@@ -31,6 +32,10 @@ var (
 	// tcpPattern is the way in which go-sql-driver writes an address, which Go programs also put into URLs.
 	tcpPattern   = regexp.MustCompile(`^tcp\(([^/]*)\)`)
 	queryPattern = regexp.MustCompile(`^([\w.-]+=[^&?]*(&|$)|&)*$`)
+	// twoColonsPattern matches USER:PASSWORD and HOST:PORT without their @, which url.Parse allows for PostgreSQL.
+	twoColonsPattern = regexp.MustCompile(`(^|,)[^\[,:]*:[^,]*:`)
+	// gluedPattern matches a password or a mode of TLS that a space or a comma has made a part of another value.
+	gluedPattern = regexp.MustCompile(`(?i)[\s,+](password|passwd|pwd|ssl[-_]?mode|ssl|tls)=`)
 )
 
 // IsSQL reports whether text is a URL for Parse.
@@ -58,6 +63,7 @@ func Parse(text string) (*Source, error) {
 	s := &Source{
 		Name:        name,
 		Description: d.scheme + "://" + d.host + "/" + url.PathEscape(d.name) + "#" + name,
+		SearchPath:  d.settings.Get("search_path"),
 		Open:        func() (*sql.DB, error) { return sql.Open(driver, source) },
 		Hide:        d.hidePasswords,
 	}
@@ -96,10 +102,12 @@ func parseDatabase(text string) (d database, err error) {
 		return d, errors.New("the URL has a second #; give the mirror's name once, and write # as %23 in a setting")
 	case userErr != nil || passwordErr != nil:
 		return d, errors.New("in the user's name and the password, write % as %25")
-	case placeErr != nil || strings.ContainsAny(place, `="' `):
+	case strings.Contains(user, ":"):
+		return d, errors.New("write the colon between the user's name and the password as it is, and not as %3A")
+	case placeErr != nil || strings.ContainsAny(place, `="' `) || twoColonsPattern.MatchString(u.Host):
 		return d, errors.New("the host, the port or the database is malformed; write " + scheme +
 			"://USER:PASSWORD@HOST:PORT/DATABASE?SETTING=VALUE#NAME, without quotes and spaces")
-	case queryErr != nil || !queryPattern.MatchString(query):
+	case queryErr != nil || !queryPattern.MatchString(query) || gluedPattern.MatchString(query):
 		return d, errors.New("write what follows the question mark as name=value, with & between two; " +
 			"in a value, write % as %25, & as %26, ; as %3B and ? as %3F")
 	}
