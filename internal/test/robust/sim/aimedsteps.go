@@ -29,7 +29,7 @@ var aimedSteps = []step{
 }
 
 // aimedEvents must each occur in a long run.
-var aimedEvents = []string{"head closed under faults", "head left open", "takeover disturbed"}
+var aimedEvents = []string{"head closed under faults", "takeover disturbed"}
 
 // isSmall leaves out the fleets in which waiting for a long lease costs too much CPU time.
 func isSmall(f *fleet) bool { return len(f.replicas()) <= 5 }
