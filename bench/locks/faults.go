@@ -21,14 +21,15 @@ type fault struct {
 	survivable  bool
 	proxied     bool // all TCP connections of A pass through a proxy
 	killsLeader bool // a system that elects a leader gets three servers
+	endsProcess bool // A exits, and its machine could start it again
 	// inject returns when the fault is over, or when a permanent fault is in place.
 	inject func(*run)
 }
 
 func allFaults() []fault {
 	return []fault{
-		{name: "unlock", inject: func(r *run) { r.holder.stop(syscall.SIGTERM) }},
-		{name: "kill", inject: (*run).killHolder},
+		{name: "unlock", endsProcess: true, inject: func(r *run) { r.holder.stop(syscall.SIGTERM) }},
+		{name: "kill", endsProcess: true, inject: (*run).killHolder},
 		{name: "kill-proxied", proxied: true, inject: (*run).killHolder},
 		{name: "power-off", inject: (*run).powerOffHolder},
 		{name: "cut-off", inject: (*run).cutOffHolder},

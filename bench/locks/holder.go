@@ -57,6 +57,7 @@ func printEvent(name string, token uint64) { fmt.Println(int64(now()), name, tok
 
 // acquire waits for the lock. After each error it tries again with a new client.
 func acquire(j job) grant {
+	separateSharedMemory(j)
 	for {
 		g, err := systemNamed(j.System).lock(context.Background(), j)
 		if err == nil {
@@ -66,6 +67,14 @@ func acquire(j job) grant {
 		log.Print(err)
 		time.Sleep(retryPause)
 	}
+}
+
+// separateSharedMemory gives this process the /dev/shm of its machine. In a common /dev/shm, B would find
+// chubby's proof that A has exited, even after A's machine has lost its power.
+func separateSharedMemory(j job) {
+	dir := filepath.Join("/dev/shm", j.Host)
+	check(os.MkdirAll(dir, 0o755))
+	check(syscall.Mount(dir, "/dev/shm", "", syscall.MS_BIND, ""))
 }
 
 // runHolder is process A. It acquires the lock, and records its client's belief until the lock is

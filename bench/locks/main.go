@@ -98,7 +98,7 @@ func planJobs(wantSystem, wantFault *regexp.Regexp, repetitions int) []job {
 		for _, f := range allFaults() {
 			for _, s := range allSystems() {
 				killsHolder := f.killsLeader && s.holderLeads // the fault "kill" covers this
-				if killsHolder || !wantSystem.MatchString(s.name) || !wantFault.MatchString(f.name) {
+				if killsHolder || s.restartsHolder && !f.endsProcess || !wantSystem.MatchString(s.name) || !wantFault.MatchString(f.name) {
 					continue
 				}
 				phase := (float64(repetition) + rand.Float64()) / float64(repetitions)

@@ -33,8 +33,9 @@ func startProcess(m *netns.Machine, args []string, logPath string) *process {
 	logFile := must(os.OpenFile(logPath, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644))
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Stderr = logFile
-	// In a PID namespace of its own, the children of the process exit with it.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
+	// In a PID namespace of its own, the children of the process exit with it. The mount
+	// namespace is for separateSharedMemory.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID, Unshareflags: syscall.CLONE_NEWNS}
 	p := &process{events: make(map[string]*event)}
 	p.Process = must(child.Start(cmd, child.Options{
 		Enter: m.Enter,

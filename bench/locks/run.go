@@ -50,6 +50,9 @@ func runOnce(j job) {
 	r.startClients()
 	r.faultAt = now()
 	r.fault.inject(r)
+	if r.system.restartsHolder {
+		r.startWaiter(holderHost)
+	}
 	check(json.NewEncoder(os.Stdout).Encode(r.observe()))
 }
 
@@ -86,16 +89,22 @@ func (r *run) startClients() {
 	if !waitUntil(startTimeout, r.holder.wasGranted) {
 		log.Fatal("A does not get the lock")
 	}
-	r.waiter = r.startOn(waiterHost, func(j job) []string { return j.command(roleWaiter) })
+	if !r.system.restartsHolder {
+		r.startWaiter(waiterHost)
+	}
 	renewalInterval := r.system.lease / 3
-	time.Sleep(settleTime + time.Duration(r.Phase*float64(renewalInterval)))
+	time.Sleep(settleTime + r.system.warmUp + time.Duration(r.Phase*float64(renewalInterval)))
 
 	if r.system.holderLeads && r.system.findLeader(r.job) >= 0 {
 		log.Fatal("the cell leader has changed before the fault")
 	}
-	if r.waiter.wasGranted() || r.holder.isDone() || r.waiter.isDone() {
+	if r.holder.isDone() || r.waiter != nil && (r.waiter.wasGranted() || r.waiter.isDone()) {
 		log.Fatal("the lock has moved before the fault")
 	}
+}
+
+func (r *run) startWaiter(host string) {
+	r.waiter = r.startOn(host, func(j job) []string { return j.command(roleWaiter) })
 }
 
 // startOn starts a program on a machine. command returns the program's command line.

@@ -19,6 +19,10 @@ type system struct {
 	servers     int            // the number of processes besides A and B
 	holderLeads bool           // A is itself a server, and leads the others
 	stopSignal  syscall.Signal // the signal that shuts a server down gracefully
+	// restartsHolder means that B is no second process, but A after a restart on its machine.
+	restartsHolder bool
+	// warmUp is how much longer than settleTime B needs to be ready for a fault.
+	warmUp time.Duration
 
 	// findServer returns the path of the server's program. It is nil if the server is this program.
 	findServer func() (string, error)
@@ -38,6 +42,8 @@ func allSystems() []system {
 		systems = append(systems, variant.system())
 	}
 	return append(systems,
+		mirrorSystem("chubby-mirror-1", 1),
+		mirrorSystem("chubby-mirror-2", 2),
 		etcdSystem("etcd", etcdDefaultTTL),
 		etcdSystem("etcd-12s", tunedLease),
 		etcdSystem("etcd-3s", 3*time.Second),
