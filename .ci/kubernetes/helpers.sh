@@ -82,6 +82,23 @@ create_volumes() {
 	done | kubectl apply -f -
 }
 
+# apply_with_mirror EDIT... applies deployment.yaml with a mirror in ConfigMaps.
+apply_with_mirror() {
+	create_role
+	apply deployment.yaml 's|^        env:$|&\n        - {name: CHUBBY_MIRROR, value: "kubernetes:///orders"}|' "$@"
+}
+
+# The pods get the rights that the documentation of kubewitness names for a mirror, and no others.
+create_role() {
+	kubectl apply -f - <<-END
+		apiVersion: rbac.authorization.k8s.io/v1
+		kind: Role
+		metadata: {name: mirror}
+		$(sed -n '/^\/\/ # Mirror/,/^\/\/ Above/s|^//\t||p' contrib/witness/kubewitness/kubewitness.go)
+	END
+	kubectl create rolebinding mirror --role mirror --serviceaccount "$namespace:default"
+}
+
 create_namespace() {
 	kubectl create namespace "$1"
 	namespaces+=("$1")
