@@ -16,7 +16,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbyhttp"
-	"github.com/chubbygo/chubby/internal/node/mirror"
+	"github.com/chubbygo/chubby/internal/node/head"
 	"github.com/chubbygo/chubby/internal/test/memmirror"
 )
 
@@ -50,8 +50,8 @@ func advertisingAt(addr string) podEdit { return func(p *pod) { p.opts.Advertise
 func (m meeting) viaMirror(args ...string) (code int, output string) {
 	var out bytes.Buffer
 	c := &invocation{stdin: strings.NewReader(""), stdout: &out, stderr: &out}
-	finder := mirror.FinderOf(m.link)
-	c.loadMirror = func() (*mirror.Finder, error) { return finder, nil }
+	finder := head.FinderOf(m.link)
+	c.loadMirror = func() (*head.Finder, error) { return finder, nil }
 	m.must(c.parseArgs(append(args, "--insecure")))
 	command, run := *c.command, c.command.run
 	command.run = func(ctx context.Context, c *invocation) error {

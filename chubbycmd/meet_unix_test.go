@@ -14,7 +14,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/fence"
-	"github.com/chubbygo/chubby/internal/node/mirror"
+	"github.com/chubbygo/chubby/internal/node/head"
 	"github.com/chubbygo/chubby/internal/test/memmirror"
 	"github.com/chubbygo/chubby/internal/test/slow"
 )
@@ -32,9 +32,9 @@ func TestElectFindsNextCellInMirror(t *testing.T) {
 	defer stdout.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	finder, exit := mirror.FinderOf(store), make(chan int)
+	finder, exit := head.FinderOf(store), make(chan int)
 	c := &invocation{stdin: strings.NewReader(""), stdout: stdout, stderr: io.Discard, selfCommand: []string{os.Args[0], "chubby"}}
-	c.loadMirror = func() (*mirror.Finder, error) { return finder, nil }
+	c.loadMirror = func() (*head.Finder, error) { return finder, nil }
 	go func() {
 		// The program of the second term exits, and with it the command.
 		const program = `[ -e "$0" ] && exec echo "$CHUBBY_SEQUENCER"; : >"$0"; echo "$CHUBBY_SEQUENCER"; exec sleep 600`

@@ -32,5 +32,5 @@ func (n *Incarnation) MirrorWait() error {
 	if hasLeader, _ := n.Joiner.Standing(); hasLeader {
 		return nil
 	}
-	return n.Mirror.Countdown()
+	return n.headKeeper.Countdown()
 }

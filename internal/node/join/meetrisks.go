@@ -57,6 +57,6 @@ func (r *Joiner) checkTakeover() risk.Risk {
 	if s, millis := root.LongestLockDelay(); millis > 0 {
 		delay = risk.Promise{Lasts: time.Duration(millis) * time.Millisecond, Session: s.ID, Name: s.Name}
 	}
-	wait := r.config.Mirror.TakeoverTime(len(r.VoterAddrs()), max(lease.Lasts, usualLease)+delay.Lasts)
+	wait := r.config.Keeper.TakeoverTime(len(r.VoterAddrs()), max(lease.Lasts, usualLease)+delay.Lasts)
 	return risk.CheckTakeover(wait, lease, delay)
 }

@@ -21,7 +21,7 @@ import (
 //  2. Its Raft has ended, and it has no disk with which it could return. So its state is the cell's last one.
 //  3. Each renewal of a session and each consistent read needs a confirm round, and each round needs this node.
 //  4. The leases of reads outlast their round. Each rests on a promise of this node, which it outwaits. The
-//     leases of remote caches are left to mirror/finish.go.
+//     leases of remote caches are left to head/owner.go.
 //
 // No step asks anything of the other members, so the argument holds whichever release they run. A release that
 // closes the head beside other voters needs their terms for that, which FarewellMessage no longer tells it.

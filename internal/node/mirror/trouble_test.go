@@ -7,17 +7,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/node/leadership"
+	"github.com/chubbygo/chubby/internal/node/head"
 )
 
 // The log and the status both warn of a pause if a cell without Join cannot renew its head, and only then.
 func TestTroubleWarnsOfPause(t *testing.T) {
 	for name, c := range map[string]struct {
-		lease        *leadership.HeadLease
+		lease        *head.Lease
 		isHead, want bool
 	}{
-		"the head without Join": {new(leadership.HeadLease), true, true},
-		"a save without Join":   {new(leadership.HeadLease), false, false},
+		"the head without Join": {new(head.Lease), true, true},
+		"a save without Join":   {new(head.Lease), false, false},
 		"the head with Join":    {nil, true, false},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chubbygo/chubby/internal/base/life"
+	"github.com/chubbygo/chubby/internal/node/head"
 	"github.com/chubbygo/chubby/internal/state"
 )
 
@@ -33,28 +33,28 @@ type turns struct {
 	membersAt time.Time // when either changed
 }
 
-// keepSaving saves the state whenever its keys have changed, while that is this replica's turn.
-func (m *Mirror) keepSaving() {
+// Run saves the state whenever its keys have changed, while that is this replica's turn, until the incarnation stops.
+func (m *Mirror) Run() {
 	ctx, s := m.config.Life.Life(), &m.saver
 	for ctx.Err() == nil && !m.config.Life.Stopped() {
-		v, h := m.view(), m.seen.Load()
+		v, h := m.view(), m.head.Seen()
 		if s.plan == nil || time.Since(s.upkeepAt) >= saveInterval { // Each history costs as much as the plan.
 			m.keepHistory(v)
 		}
 		if v.HasLeader {
 			m.loading.Store(nil)
 		}
-		if h == nil || !m.isSaver(*h, v) {
+		if h == nil || !m.head.IsSaver(*h, v) {
 			*s = saver{}
 			m.saveTrouble.Store(nil)
 			m.awaitTurn(v, h)
 			continue
 		}
-		if v.Leads && !m.isInTrouble() && (!slices.Equal(h.Voters, v.Voters) || m.config.Lease != nil && h.Leased != v.isLeased(*h)) {
-			life.Wake(m.headDue)
+		if v.Leads && !m.isInTrouble() && h.IsOutdated(v, m.config.Lease != nil) {
+			m.head.Hurry()
 		}
-		if m.beginLine(ctx, v) { // A cell that continues from a save without a line would be a stranger to this one.
-			waiting, cancel := context.WithTimeout(ctx, retryInterval)
+		if m.head.BeginLine(ctx, v) { // A cell that continues from a save without a line would be a stranger to this one.
+			waiting, cancel := context.WithTimeout(ctx, time.Second)
 			m.config.Replica.AwaitState(waiting, func(root *state.State) bool { return root.Line() != "" })
 			cancel()
 			continue
@@ -73,10 +73,10 @@ func (m *Mirror) keepSaving() {
 }
 
 // awaitTurn waits until this replica may have become the saver. h is the last head that it has seen, or nil.
-func (m *Mirror) awaitTurn(v View, h *head) {
+func (m *Mirror) awaitTurn(v View, h *head.Head) {
 	pause := saveInterval
-	if v.Leads && h != nil && h.isOwnedBy(v) && m.headTrouble.Load() == nil {
-		life.Wake(m.headDue) // A new Raft leader takes its turn at once.
+	if v.Leads && h != nil && h.IsOwnedBy(v) && m.headTrouble.Load() == nil {
+		m.head.Hurry() // A new Raft leader takes its turn at once.
 		pause /= 4
 	}
 	select {

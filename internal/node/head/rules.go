@@ -1,4 +1,4 @@
-package mirror
+package head
 
 import (
 	"time"
@@ -49,21 +49,21 @@ const (
 
 // decide returns the action that follows from h. A follower renews the head if the Raft leader does not,
 // because that replica may lack the option, or may not reach the store.
-func (o observer) decide(h head, v View) action {
+func (o observer) decide(h Head, v View) action {
 	// A clone is of the same line, so only its credentials show it. But a store that has named this cell is the right one.
-	isKin := v.Root != nil && h.isOfLine(o.cell, v.Root.Line()) && (o.hasOwned || !h.isForeignTo(o.credentials))
+	isKin := v.Root != nil && h.IsOfLine(o.cell, v.Root.Line()) && (o.hasOwned || !h.IsForeignTo(o.credentials))
 	switch {
 	case isKin && h.Line != "" && h.Epoch > v.Root.Epoch():
 		return giveUp
-	case !v.HasLeader, h.isOwnedBy(v) && h.isDeserted(): // A nonvoter may not have noticed yet that its Raft leader is gone.
+	case !v.HasLeader, h.IsOwnedBy(v) && h.isDeserted(): // A nonvoter may not have noticed yet that its Raft leader is gone.
 		return watch
-	case h.isOwnedBy(v) && h.Phase == closed && !v.Leads: // It has not noticed yet that its Raft leader has ended the cell.
+	case h.IsOwnedBy(v) && h.Phase == Closed && !v.Leads: // It has not noticed yet that its Raft leader has ended the cell.
 		return leave
-	case h.isOwnedBy(v):
-		if !v.Leads && !(o.standsIn && h.By == o.id) && h.Phase == running && !o.isSilent(h) {
+	case h.IsOwnedBy(v):
+		if !v.Leads && !(o.standsIn && h.By == o.id) && h.Phase == Running && !o.isSilent(h) {
 			return leave
 		}
-	case h.isEmpty():
+	case h.IsEmpty():
 	case !isKin || h.Epoch >= v.Root.Epoch():
 		return stayAway
 	case !h.isFree() && !o.hasOwned: // This cell has begun without the mirror, so its predecessor may still run.
@@ -73,41 +73,41 @@ func (o observer) decide(h head, v View) action {
 }
 
 // isSilent reports whether h has stayed unchanged for one period of its death.
-func (o observer) isSilent(h head) bool {
-	if h.Phase == doubted && h.DoubtedTwice {
+func (o observer) isSilent(h Head) bool {
+	if h.Phase == Doubted && h.DoubtedTwice {
 		return o.quiet >= deathTime-2*silence
 	}
 	return o.quiet >= silence
 }
 
 // mayOwn reports whether h is empty, or of this replica's Cell and credentials.
-func (o observer) mayOwn(h head) bool {
-	return h.isEmpty() || h.Cell == o.cell && !h.isForeignTo(o.credentials)
+func (o observer) mayOwn(h Head) bool {
+	return h.IsEmpty() || h.Cell == o.cell && !h.IsForeignTo(o.credentials)
 }
 
 // doubt returns h one step nearer to its death, and whether that write is due.
-func (o observer) doubt(h head) (next head, isDue bool) {
+func (o observer) doubt(h Head) (next Head, isDue bool) {
 	switch next, isDue = h, o.isSilent(h); {
 	case h.isFree() || !o.mayOwn(h):
 		return h, false
 	case h.Leased:
 		next, isDue = o.countDown(h)
-	case h.Phase == running:
-		next.Phase, next.DoubtedTwice = doubted, false
+	case h.Phase == Running:
+		next.Phase, next.DoubtedTwice = Doubted, false
 	case !h.DoubtedTwice:
 		next.DoubtedTwice = true
 	default:
-		next.Phase = dead
+		next.Phase = Dead
 	}
 	// A cell that has responded may only miss the store, be electing a Raft leader, or have renewed leases until a moment ago.
-	return next, isDue && (next.Phase != dead || o.voters == unreachable || h.isDeserted())
+	return next, isDue && (next.Phase != Dead || o.voters == unreachable || h.isDeserted())
 }
 
 // countDown is doubt for a head that is a lease. countWait takes the time off.
-func (o observer) countDown(h head) (next head, isDue bool) {
+func (o observer) countDown(h Head) (next Head, isDue bool) {
 	next, isDue = h, o.seen >= min(markInterval, h.Wait)
-	if next.Phase = doubted; h.Phase == doubted && o.seen >= h.Wait { // The voters are asked only about a doubted head.
-		next.Phase = dead
+	if next.Phase = Doubted; h.Phase == Doubted && o.seen >= h.Wait { // The voters are asked only about a doubted head.
+		next.Phase = Dead
 	}
 	return next, isDue
 }
@@ -115,15 +115,15 @@ func (o observer) countDown(h head) (next head, isDue bool) {
 // prolong returns the head of another line with a Wait that covers the time left until this cell's horizon, and whether
 // that write is due. Such a head has come with a dump. This cell cannot renew it, but may still have holders.
 // No replica without Join claims the open head of a cell with Join, so that head stays as it is.
-func (o observer) prolong(h head, left time.Duration) (next head, isDue bool) {
-	isDue = left > 0 && o.mayOwn(h) && (h.Phase == closed || h.Leased && (h.Phase == dead || h.Wait-o.seen < left || h.hasRoll()))
+func (o observer) prolong(h Head, left time.Duration) (next Head, isDue bool) {
+	isDue = left > 0 && o.mayOwn(h) && (h.Phase == Closed || h.Leased && (h.Phase == Dead || h.Wait-o.seen < left || h.hasRoll()))
 	h.roll = roll{}                                                                // The exits of its voters say nothing about this cell.
-	h.Phase, h.Leased, h.Wait = doubted, true, max(h.Wait, withDrift(left)+o.seen) // countWait takes the time seen off.
+	h.Phase, h.Leased, h.Wait = Doubted, true, max(h.Wait, withDrift(left)+o.seen) // countWait takes the time seen off.
 	return h, isDue
 }
 
 // mayClaim reports whether this replica may take part in a bootstrap that claims h. Without Join, it does so alone.
-func (o observer) mayClaim(h head) bool {
+func (o observer) mayClaim(h Head) bool {
 	switch {
 	case !o.mayOwn(h):
 		return false
@@ -131,16 +131,16 @@ func (o observer) mayClaim(h head) bool {
 		return h.isFree()
 	case h.Epoch < o.lastEpoch: // The store has lost the head of a later cell, which may still run.
 		return h.isFree() && o.seen >= unknownWait
-	case h.isEmpty(): // A running cell would have written it again.
+	case h.IsEmpty(): // A running cell would have written it again.
 		return o.seen >= markInterval
-	case h.Phase == closed:
+	case h.Phase == Closed:
 		return true
 	}
-	return h.Leased && h.Phase == dead // A member with Join does not stop for the store.
+	return h.Leased && h.Phase == Dead // A member with Join does not stop for the store.
 }
 
 // timeToClaim returns how long this replica still waits for a head that is a lease, unless a cell renews it.
-func (o observer) timeToClaim(h head) time.Duration {
+func (o observer) timeToClaim(h Head) time.Duration {
 	left := h.Wait - o.seen
 	switch {
 	case !o.lacksJoin:
@@ -148,7 +148,7 @@ func (o observer) timeToClaim(h head) time.Duration {
 		left = unknownWait - o.seen
 	case h.Epoch < o.lastEpoch:
 		left = max(left, 0) + unknownWait
-	case h.isEmpty():
+	case h.IsEmpty():
 		left = markInterval - o.seen
 	}
 	return max(left, time.Second).Round(time.Second)
@@ -156,6 +156,6 @@ func (o observer) timeToClaim(h head) time.Duration {
 
 // isLeased returns Leased for a renewal. A member that has not responded yet changes nothing, or a crash
 // just after its admission would leave a head that nobody takes.
-func (v View) isLeased(h head) bool {
-	return !v.SomeHaveJoin && (v.NoneHasJoin || h.Leased || h.isEmpty())
+func (v View) isLeased(h Head) bool {
+	return !v.SomeHaveJoin && (v.NoneHasJoin || h.Leased || h.IsEmpty())
 }

@@ -1,4 +1,4 @@
-package leadership
+package head
 
 import (
 	"slices"
@@ -16,7 +16,7 @@ import (
 )
 
 // Roll names all who can grant in a cell without Join, and bounds what outlives them. A Raft leader with
-// ReleaseOnCrash puts it into the mirror's head; mirror/strike.go has the argument.
+// ReleaseOnCrash puts it into the mirror's head; see steps 11 to 15 of the argument.
 type Roll struct {
 	Stamp  uint64 // the term, and in the lower half how often the roll has grown in it
 	Voters []string
@@ -24,8 +24,8 @@ type Roll struct {
 	Delay  time.Duration `json:",omitempty"` // the longest lock-delay
 }
 
-// FirstStamp is the stamp of a replica that has led no term. It is below that of every Roll.
-const FirstStamp = 1
+// firstStamp is the stamp of a replica that has led no term. It is below that of every Roll.
+const firstStamp = 1
 
 // rollKeeper is a term's Roll. It covers the state, and all that the term has admitted.
 type rollKeeper struct {
@@ -38,21 +38,21 @@ type rollKeeper struct {
 	}
 }
 
-func (t *Term) keepsRoll() bool { return t.node.Head != nil && t.node.Head.Announce != nil }
+func (t *Term) keepsRoll() bool { return t != nil && t.lease.hasStamps() }
 
 // setRollLocked replaces the roll. It reports whether the term may promise what the new one allows.
 func (t *Term) setRollLocked(voters []string, owed promise) bool {
-	r, l := &t.roll.mu, t.node.Head
+	r, l := &t.roll.mu, t.lease
 	isNew := func(id string) bool { return !slices.Contains(r.voters, id) }
 	if r.stamp == 0 || owed.lease > r.owed.lease || owed.delay > r.owed.delay || slices.ContainsFunc(voters, isNew) {
 		r.stamp = max(r.stamp+1, t.number<<32)
 	}
 	if r.stamp != r.announced || owed != r.owed || !slices.Equal(voters, r.voters) {
 		r.voters, r.owed = voters, owed
-		l.Roll.Store(&Roll{r.stamp, voters, owed.lease + owed.delay, owed.delay})
-		life.Wake(l.Due)
+		l.roll.Store(&Roll{r.stamp, voters, owed.lease + owed.delay, owed.delay})
+		life.Wake(l.due)
 	}
-	if r.stamp != r.announced && l.Announce(r.stamp) {
+	if r.stamp != r.announced && l.announce(r.stamp) {
 		r.announced = r.stamp
 	}
 	return r.stamp == r.announced
@@ -73,8 +73,9 @@ func (t *Term) admitToRoll(raw []byte, lease, delay time.Duration) bool {
 	return t.setRollLocked(r.voters, owed)
 }
 
-// enroll reports whether a member may get a vote. The caller holds the slot.
-func (t *Term) enroll(id raft.ServerID) bool {
+// Enroll reports whether a member may get a vote. From this call until the vote is committed,
+// Leader.Voters must report no committed configuration.
+func (t *Term) Enroll(id raft.ServerID) bool {
 	if !t.keepsRoll() || witness.Is(id) {
 		return true
 	}
@@ -93,18 +94,12 @@ func (t *Term) countRoll() bool {
 	r := &t.roll.mu
 	r.Lock()
 	defer r.Unlock()
-	conf, isCommitted := t.changer.checkedConfiguration()
-	if !isCommitted || r.announced != 0 && !t.node.Log.Idle() {
+	voters, isCommitted := t.leader.Voters()
+	if !isCommitted || r.announced != 0 && !t.leader.IsIdle() {
 		return false
 	}
-	var voters []string
-	for _, s := range witness.Nodes(conf).Servers {
-		if s.Suffrage == raft.Voter {
-			voters = append(voters, string(s.ID))
-		}
-	}
 	slices.Sort(voters)
-	root := t.node.Root()
+	root := t.leader.Root()
 	_, delay := root.LongestPromises()
 	owed := promise{delay: millis(delay)}
 	for s := range root.Sessions() {
@@ -112,13 +107,13 @@ func (t *Term) countRoll() bool {
 			owed.lease = max(owed.lease, millis(s.Lease), cache.LeaderLease)
 		}
 	}
-	return t.Stands() && t.setRollLocked(voters, owed)
+	return t.leader.Stands() && t.setRollLocked(voters, owed)
 }
 
 // awaitRoll calls try until it succeeds, or the term ends.
 func (t *Term) awaitRoll(try func() bool) bool {
-	for pause := (pace.Backoff{Min: time.Millisecond, Max: leaseTick}); t.keepsRoll() && !try(); {
-		if !life.Sleep(t.ctx, pause.Next()) || !t.Stands() {
+	for pause := (pace.Backoff{Min: time.Millisecond, Max: 50 * time.Millisecond}); t.keepsRoll() && !try(); {
+		if !life.Sleep(t.ctx, pause.Next()) || !t.leader.Stands() {
 			return false
 		}
 	}
@@ -146,12 +141,19 @@ func (t *Term) runRoll() {
 }
 
 func (t *Term) owes() bool {
-	r := t.node.Head.Roll.Load()
+	r := t.lease.roll.Load()
 	return r != nil && r.Owed > 0
 }
 
-// noteEndedSessions lets the roll shrink at once, so that a command such as "chubby set" delays no takeover after it.
-func (t *Term) noteEndedSessions(events []state.Event) {
+// NoteMembers lets the roll shrink after a change of members.
+func (t *Term) NoteMembers() {
+	if t != nil {
+		life.Wake(t.roll.changed)
+	}
+}
+
+// NoteEvents lets the roll shrink at once, so that a command such as "chubby set" delays no takeover after it.
+func (t *Term) NoteEvents(events []state.Event) {
 	if t.keepsRoll() && t.owes() && slices.ContainsFunc(events, func(e state.Event) bool { return e.Kind == state.SessionEnded }) {
 		life.Wake(t.roll.changed)
 	}

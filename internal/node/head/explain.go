@@ -1,7 +1,6 @@
-package mirror
+package head
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -13,43 +12,26 @@ import (
 
 // This file tells people why a cell without Join waits, and for how long. No decision depends on it.
 
-// TakeoverTime implements join.Mirror.
-func (m *Mirror) TakeoverTime(voters int, promise time.Duration) time.Duration {
-	return withDrift(term(voters, m.config.Grace) + promise)
+// TakeoverTime returns how long a cell without Join is down after a crash. promise is its longest lease plus lock-delay.
+func (k *Keeper) TakeoverTime(voters int, promise time.Duration) time.Duration {
+	return withDrift(term(voters, k.config.Grace) + promise)
 }
 
-// Countdown implements join.Mirror.
-func (m *Mirror) Countdown() error {
-	switch h := m.seen.Load(); {
-	case m.headTrouble.Load() != nil, h != nil && h.Phase != running:
-		return m.Obstacle(0)
+// Countdown is Obstacle for a replica without Join and without a Raft leader. It also explains the wait for an empty
+// mirror, and is nil while the cell may only be electing a Raft leader.
+func (k *Keeper) Countdown() error {
+	switch h := k.seen.Load(); {
+	case k.failure.Load() != nil, h != nil && h.Phase != Running:
+		return k.Obstacle(0)
 	case h == nil:
-		return m.observe(head{}).obstacleIn(head{})
+		return k.observe(Head{}).obstacleIn(Head{})
 	}
 	return nil
 }
 
-// ExplainPause says why a cell without Join has paused, and what to do.
-func (m *Mirror) ExplainPause() (cause, fix string) {
-	t := m.headTrouble.Load()
-	if t != nil && errors.Is(t.err, errStranger) {
-		return t.err.Error(), t.risk().Fix
-	}
-	cause = "no voter can renew the lease in the mirror's store"
-	if t != nil {
-		cause += ": " + asClause(t.err)
-	}
-	fix = "repair the store or the access to it, and the cell continues; " +
-		"restart no replica meanwhile, unless the repair needs that, because no cell starts without the store"
-	if m.config.Lags {
-		fix += ", and the mirror may lack the newest writes"
-	}
-	return cause, fix
-}
-
 // logSlowTakeover says why a replica with ReleaseOnCrash has had to wait for the head h, which it has claimed.
-func (m *Mirror) logSlowTakeover(h head) {
-	if l := m.config.Lease; l == nil || l.Announce == nil || h.Phase != dead {
+func (k *Keeper) logSlowTakeover(h Head) {
+	if !k.config.Lease.hasStamps() || h.Phase != Dead {
 		return
 	}
 	var causes, fixes []string
@@ -75,6 +57,6 @@ func (m *Mirror) logSlowTakeover(h head) {
 		add(fmt.Sprintf("a lock had a lock-delay of %v", h.Roll.Delay), "shorten that LockDelay")
 	}
 	if len(causes) > 0 {
-		m.config.Logger.Warn("the takeover has waited for the last cell", "cause", strings.Join(causes, "; "), "cure", strings.Join(fixes, "; "))
+		k.config.Logger.Warn("the takeover has waited for the last cell", "cause", strings.Join(causes, "; "), "cure", strings.Join(fixes, "; "))
 	}
 }

@@ -1,4 +1,4 @@
-package mirror
+package head
 
 import (
 	"context"
@@ -16,6 +16,12 @@ import (
 
 // FindTime is how long Find watches a head for a renewal, which is due sooner.
 const FindTime = renewInterval + 2*retryInterval
+
+// Store is a chubby.Mirror.
+type Store interface {
+	Load(ctx context.Context, name string) (value []byte, version string, err error)
+	Swap(ctx context.Context, name, version string, value []byte) error
+}
 
 // Finder leads remote clients to the cell of a mirror. It only reads the head. It is a Store too, so that
 // callers which share it need not each wait for a renewal. It is safe for concurrent use.
@@ -49,7 +55,7 @@ func (f *Finder) Find(ctx context.Context, cell string) (id string, addrs []stri
 		}
 		f.sight.note(h)
 		// A follower renews the head for a Raft leader that has been silent.
-		mayLive := h.Phase == running && len(h.Voters) > 0 && f.sight.age(h) < silence+FindTime
+		mayLive := h.Phase == Running && len(h.Voters) > 0 && f.sight.age(h) < silence+FindTime
 		if mayLive && f.sight.showsRenewal(h) {
 			return h.CellID, h.Voters, nil
 		}
@@ -60,22 +66,22 @@ func (f *Finder) Find(ctx context.Context, cell string) (id string, addrs []stri
 	}
 }
 
-func (f *Finder) readHead(ctx context.Context, cell string) (head, error) {
+func (f *Finder) readHead(ctx context.Context, cell string) (Head, error) {
 	ctx, cancel := context.WithTimeout(ctx, slowTimeout)
 	defer cancel()
 	value, version, err := f.Load(ctx, "head")
 	if err != nil {
-		return head{}, fmt.Errorf("cannot read the mirror's store: %s; repair the store or the access to it", asClause(err))
+		return Head{}, fmt.Errorf("cannot read the mirror's store: %s; repair the store or the access to it", AsClause(err))
 	}
 	if version == "" {
-		return head{}, errors.New("the mirror is empty; start a replica, or check the mirror's name")
+		return Head{}, errors.New("the mirror is empty; start a replica, or check the mirror's name")
 	}
-	h, err := parseHead(value)
+	h, err := Parse(value)
 	if err != nil {
-		return head{}, errors.New(err.Error()) // The replicas may repair it, so it is no ErrCorrupt to a client.
+		return Head{}, errors.New(err.Error()) // The replicas may repair it, so it is no ErrCorrupt to a client.
 	}
 	if cell != "" && h.Cell != cell {
-		return head{}, fmt.Errorf("%w: the mirror belongs to cell %q, not %q", fault.ErrWrongCell, h.Cell, cell)
+		return Head{}, fmt.Errorf("%w: the mirror belongs to cell %q, not %q", fault.ErrWrongCell, h.Cell, cell)
 	}
 	h.Voters = slices.DeleteFunc(h.Voters, func(addr string) bool {
 		return rule.CheckAddr(addr) != nil || rule.AddrsAndFiles.IsFile(addr)
@@ -84,10 +90,10 @@ func (f *Finder) readHead(ctx context.Context, cell string) (head, error) {
 }
 
 // unrenewedError says why h leads a client to no cell.
-func (h head) unrenewedError() error {
+func (h Head) unrenewedError() error {
 	const cause = "no cell renews the mirror"
 	switch {
-	case h.Phase == closed:
+	case h.Phase == Closed:
 		return errors.New(cause + ", because its last cell has closed; start a replica")
 	case len(h.Voters) == 0 && h.CellID != "":
 		return errors.New("the mirror lists no addresses; upgrade the replicas, or give their addresses instead of the mirror")
@@ -98,8 +104,8 @@ func (h head) unrenewedError() error {
 		cause, roundWait(h.Wait))
 }
 
-// asClause returns a store's error as a part of a cause. Its sentinels must not pass for the result of a call.
-func asClause(err error) string {
+// AsClause returns a store's error as a part of a cause. Its sentinels must not pass for the result of a call.
+func AsClause(err error) string {
 	return strings.NewReplacer("; ", ", ", "\n", ", ").Replace(fmt.Sprintf("%.1000s", err))
 }
 
