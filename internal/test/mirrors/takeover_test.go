@@ -97,10 +97,7 @@ func TestShortSessionsWriteHeadSeldom(t *testing.T) {
 			if i == 100 {
 				p.store.TakeTraffic()
 			}
-			s, err := c.NewSession(p.within(time.Second), chubby.SessionOptions{})
-			p.check(err)
-			p.check(s.Close(p.within(time.Second)))
-			time.Sleep(50 * time.Millisecond)
+			p.passSession(c)
 		}
 		if got := p.store.TakeTraffic()["head"].Writes; got > 10 {
 			t.Errorf("100 sessions in 5 s have caused %d writes of the head", got)
@@ -249,28 +246,28 @@ func TestStaleRollEndsNoCell(t *testing.T) {
 	}
 }
 
-// The Raft leader is killed while a third vote is on its way. The new voter leads next, and the head never hears of it.
+// A Raft leader gives a vote, and hands over before its next count of the roll. Short sessions have put that count off.
 func TestRollWithoutLastVoteEndsNoCell(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := startProving(t, 2)
-		order := p.fromLeader(0, 1)
-		p.Delay(5*time.Millisecond, 5*time.Millisecond)
-		next := p.Node(p.Add())
+		p := startProving(t, 1)
+		c, next := p.Dial(), p.Node(p.Add())
 		for next.Status().CellID == "" {
-			time.Sleep(10 * time.Millisecond)
+			p.passSession(c)
+		}
+		for range 60 { // Meanwhile the newcomer also learns the horizon, without which it could not lead.
+			p.passSession(c)
+		}
+		for strings.Contains(p.store.Values()["head"], "Owed") {
+			time.Sleep(time.Millisecond)
 		}
 		p.refuseWrites(true)
-		p.spawn(func(context.Context) { _ = next.WaitReady(p.within(2 * time.Second)) }) // This ends its trial.
-		for next.Status().Role != chubby.RoleFollower {
-			time.Sleep(2 * time.Millisecond)
-		}
-		p.Partition(order[:1])
-		p.kill(order[0])
-		h := p.hold(2, 0, 0)
-		p.kill(order[1])
-		p.refuseWrites(false)
-		p.links[2].Down.Store(true)
-		p.restartApart(order...)
+		p.check(next.WaitReady(p.within(1500 * time.Millisecond))) // This ends its trial.
+		p.check(next.TransferLeadership(p.within(time.Second), "n1"))
+		h := p.hold(1, 0, 0)
+		p.Partition([]int{0})
+		p.kill(0)
+		p.links[0].ReadOnly.Store(false)
+		p.restartApart(0)
 		p.wantExclusive(h)
 	})
 }

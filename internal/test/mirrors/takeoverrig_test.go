@@ -61,6 +61,14 @@ func (p proving) refuseWrites(isRefused bool) {
 	}
 }
 
+// passSession opens and closes a session, and pauses for 50 ms.
+func (p proving) passSession(c *chubby.Client) {
+	s, err := c.NewSession(p.within(time.Second), chubby.SessionOptions{})
+	p.check(err)
+	p.check(s.Close(p.within(time.Second)))
+	time.Sleep(50 * time.Millisecond)
+}
+
 // awaitLock returns how long it takes until some replica gets /lock, also through the loss of sessions.
 func (p proving) awaitLock() time.Duration {
 	p.t.Helper()
