@@ -186,11 +186,15 @@ func (k *Keeper) write(ctx context.Context, h Head) error {
 	ctx, cancel := context.WithTimeout(ctx, k.callLimit())
 	defer cancel()
 	began := time.Now()
+	// A short session changes the roll twice between two reads of an observer, which must see a renewal to find the cell.
+	if last := k.renewedAt.Load(); !k.wroteRoll.Load() || last == nil || began.Sub(*last) > retryInterval {
+		h.Follows = h.Nonce
+	}
 	if h.hasRoll() {
 		k.wroteRoll.Store(true) // first, because the write may succeed without a response
 	}
 	extendHorizon := k.countWait(&h)
-	h.Format, h.Follows, h.Nonce = headFormat, h.Nonce, rand.Text()
+	h.Format, h.Nonce = headFormat, rand.Text()
 	value, err := json.Marshal(h)
 	if err == nil {
 		err = k.value.Swap(ctx, h.version, value)

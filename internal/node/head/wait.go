@@ -24,7 +24,7 @@ const (
 
 // lease is the part of the head for replicas without Join.
 type lease struct {
-	Follows string        `json:",omitempty"` // the Nonce of the head that this one has replaced
+	Follows string        `json:",omitempty"` // the Nonce of the head that this one, or a burst of writes, has replaced
 	Leased  bool          `json:",omitempty"` // no member has Join, so each obeys Wait
 	Wait    time.Duration `json:",omitempty"`
 }

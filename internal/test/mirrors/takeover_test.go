@@ -105,6 +105,22 @@ func TestShortSessionsWriteHeadSeldom(t *testing.T) {
 	})
 }
 
+// Each short session changes the head twice in a moment. A new replica still sees a renewal, and joins.
+func TestShortSessionsHideNoRenewal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := startProving(t, 1)
+		c := p.Dial()
+		for range 60 {
+			p.passSession(c)
+		}
+		for next, began := p.Node(p.Add()), time.Now(); next.Status().CellID == ""; p.passSession(c) {
+			if time.Since(began) > 5*time.Second {
+				t.Fatal(next.Status().Waits)
+			}
+		}
+	})
+}
+
 // One log line of the next cell names the cause of a slow takeover, which takes no longer than that cause demands.
 func TestSlowTakeoverIsExplained(t *testing.T) {
 	const s = time.Second
