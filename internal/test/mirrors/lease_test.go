@@ -96,7 +96,7 @@ func TestCutOffCellStopsBeforeItsReplacementBegins(t *testing.T) {
 // A cell that has been replaced serves neither a read nor a write, on any member, and says why.
 func TestCutOffCellServesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		old := startWithoutJoin(t, new(memmirror.Store), 2).fill()
+		old := startWithoutJoin(t, new(memmirror.Store), 2, lagging).fill() // Both vote, and no write waits for its save.
 		old.cutStore(true)
 		time.Sleep(7 * time.Second) // The sessions are still alive, so only the horizon refuses.
 		for _, n := range old.Nodes() {
