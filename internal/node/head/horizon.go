@@ -39,8 +39,9 @@ type Lease struct {
 	isLastVoter atomic.Bool
 
 	// See share.go.
-	hasJoin map[raft.ServerID]bool // of the present members that have responded
-	company atomic.Pointer[Company]
+	hasJoin  map[raft.ServerID]bool // of the present members that have responded
+	company  atomic.Pointer[Company]
+	renewals atomic.Uint64 // of the head as this node has last renewed it
 
 	unreachable atomic.Pointer[error] // see TakeUnreachable
 	mu          struct {

@@ -38,7 +38,7 @@ func (k *Keeper) PausedAt(savesFirst bool) uint64 {
 	if l := k.config.Lease; !savesFirst || l.Company().SomeHaveJoin || l.left() >= l.wanted() {
 		return 0
 	}
-	return k.Sighting().Renewals
+	return max(k.Sighting().Renewals, k.config.Lease.Company().Renewals) // A nonvoter, whom nobody asks, may have renewed it last.
 }
 
 // MayReplace reports whether a cell lets a head with that many renewals die, if one of its voters has that PausedAt.

@@ -1,6 +1,7 @@
 package head
 
 import (
+	"cmp"
 	"encoding/json"
 	"maps"
 	"sync"
@@ -18,6 +19,8 @@ type horizonAnswer struct {
 	Left   *time.Duration // until the horizon; nil with Join
 	Wanted time.Duration
 	Paused bool
+
+	Renewals uint64 `json:",omitempty"` // of the head as the member has last renewed it
 }
 
 // Answer responds to a question of Share. l is nil with Join. neverLeads says that the node has the option Nonvoter, and no vote.
@@ -33,13 +36,14 @@ func (l *Lease) Answer(question []byte, neverLeads bool) ([]byte, error) {
 	if asked := new(moment); json.Unmarshal(question, asked) == nil { // Only the Raft leader sends a moment.
 		left = l.lend(*asked)
 	}
-	return json.Marshal(horizonAnswer{&left, l.wanted(), isPaused})
+	return json.Marshal(horizonAnswer{&left, l.wanted(), isPaused, l.renewals.Load()})
 }
 
 // Company is what a member without Join has learned of the others.
 type Company struct {
 	SomeHaveJoin, NoneHasJoin bool // neither, while a member has not responded
 	LeaderIsPaused            bool
+	Renewals                  uint64 // the greatest count of another member's last renewal, in the last round with a response
 }
 
 // Members is the cell as one member knows it.
@@ -81,6 +85,7 @@ func (l *Lease) Share(m Members, ask func(to raft.ServerID, question []byte) ([]
 	for i, s := range members {
 		has, known := before[s.ID]
 		if a := answers[i]; a != nil {
+			c.Renewals = max(c.Renewals, a.Renewals)
 			if has, known = a.Left == nil, true; s.ID == leader {
 				l.wish(a.Wanted)
 				c.LeaderIsPaused = a.Paused
@@ -91,6 +96,7 @@ func (l *Lease) Share(m Members, ask func(to raft.ServerID, question []byte) ([]
 		}
 		c.SomeHaveJoin, c.NoneHasJoin = c.SomeHaveJoin || has, c.NoneHasJoin && (s.ID == self || known && !has)
 	}
+	c.Renewals = cmp.Or(c.Renewals, l.Company().Renewals)
 	l.company.Store(&c)
 }
 

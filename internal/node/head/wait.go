@@ -58,7 +58,10 @@ func (k *Keeper) countWait(h *Head) (extendHorizon func()) {
 		extend := l.beginRenewal()
 		h.Wait = max(h.Wait, withDrift(l.left())) // The store may have lost the write that gave this horizon.
 		h.Wait = max(h.Wait, withDrift(term(len(h.Voters), k.config.Grace)+l.wanted()))
-		return func() { extend(withoutDrift(h.Wait)) }
+		return func() {
+			l.renewals.Store(h.Renewals) // first, so that whoever learns of the horizon learns of its count
+			extend(withoutDrift(h.Wait))
+		}
 	}
 	return func() {}
 }

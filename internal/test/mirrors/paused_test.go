@@ -59,6 +59,21 @@ func TestOlderDumpReplacesNoPausedCell(t *testing.T) {
 	})
 }
 
+// Only the nonvoter of a pair has renewed the head since a dump. That dump begins no cell when the pair has paused.
+func TestOlderDumpReplacesNoPausedPair(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		production, dump := startWithoutJoin(t, new(memmirror.Store), 2).fill(), new(memmirror.Store)
+		production.links[production.Index(production.Leader())].Down.Store(true)
+		time.Sleep(20 * time.Second)
+		dump.Restore(production.store.Values())
+		time.Sleep(10 * time.Second)
+		production.cutStore(true)
+		staging := production.Node(production.Add(using(dump.NewLink())))
+		time.Sleep(45 * time.Second)
+		wantWaitOf(t, staging, "responds")
+	})
+}
+
 // A rollout brings the address of a copy of the store, while the cell still works with the original. The original
 // has lost its head, and so its count of renewals. The new replica begins no second cell.
 func TestCopyOfStoreReplacesNoWorkingCell(t *testing.T) {
