@@ -82,7 +82,7 @@ func TestFollowerOfPairSavesLast(t *testing.T) {
 func TestWaitingReplicasAwaitLongLastSave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		link := newLink()
-		old := startFilled(t, using(link))
+		old := startFilled(t, using(link), lagging)
 		next := startGroup(t, using(link.Store.NewLink()))
 		old.Stop(1)
 		old.Stop(2)
