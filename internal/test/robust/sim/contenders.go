@@ -79,7 +79,11 @@ func (f *fleet) changeTerms() {
 	}
 	terms = lockTerms{terms.lease.Round(time.Second), terms.delay.Round(time.Second)}
 	f.logf("%s now has a lease of %v and a lock-delay of %v", longLockPath, terms.lease, terms.delay)
-	c := f.mirror.contenders
+	f.mirror.contenders.setTerms(terms)
+}
+
+// setTerms ends the waiting attempts at longLockPath. The next ones have these terms.
+func (c *contenders) setTerms(terms lockTerms) {
 	c.noteTerms(terms)
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -30,7 +30,8 @@ var sharedSteps = []string{
 // stepsWithoutJoin has each step as often as seeds choose it.
 func stepsWithoutJoin() []step {
 	shared := slices.DeleteFunc(slices.Clone(steps), func(s step) bool { return !slices.Contains(sharedSteps, s.name) })
-	return slices.Concat(shared, slices.Repeat(noJoinSteps, 3), slices.Repeat(aimedSteps, 4), slices.Repeat(noJoinSteps[:1], 9))
+	return slices.Concat(shared, slices.Repeat(noJoinSteps, 3), slices.Repeat(aimedSteps, 4), slices.Repeat(noJoinSteps[:1], 9),
+		slices.Repeat(killSteps, 6), slices.Repeat(killSteps[1:], 6))
 }
 
 func hasPeers(f *fleet) bool { return len(f.replicas()) > 1 }
@@ -212,8 +213,10 @@ func (f *fleet) loseLease() {
 }
 
 // resize changes the number of replicas. Those that leave are closed together.
-func (f *fleet) resize() {
-	all, want := shuffled(f.rng, f.replicas()), 1+f.rng.IntN(replicasMost)
+func (f *fleet) resize() { f.resizeTo(1 + f.rng.IntN(replicasMost)) }
+
+func (f *fleet) resizeTo(want int) {
+	all := shuffled(f.rng, f.replicas())
 	if want > len(all) {
 		f.awaitReady(f.startReplicas(want - len(all))...)
 		return
@@ -282,6 +285,11 @@ func (f *fleet) raiseStorm() {
 		f.sleep(pick(f.rng, 100*time.Millisecond, 3*time.Second, 10*time.Second, 10*time.Second, f.takeoverTime()*3/2))
 	}
 	f.repairAll()
+	f.awaitServiceAfterFaults("after the storm")
+}
+
+// awaitServiceAfterFaults allows for a cell that has just been replaced, and for a first read that hangs.
+func (f *fleet) awaitServiceAfterFaults(when string) {
 	f.mirror.replacedAt = time.Now()
-	f.awaitService(f.takeoverTime()+loadTime+rejoinTime+resumeTime, "after the storm", f.replicas())
+	f.awaitService(f.takeoverTime()+loadTime+rejoinTime+resumeTime, when, f.replicas())
 }
