@@ -41,6 +41,9 @@ func (k *Keeper) logSlowTakeover(h Head) {
 	for _, server := range without(h.unstruck(), []string{h.KeepsLock}) {
 		unproven = append(unproven, nameOf(server))
 	}
+	if len(unproven) == 1 && len(h.Struck) > 0 && !h.rewardsGivingUp() {
+		unproven = nil // A last voter stays on purpose, for a cause that is named below.
+	}
 	const fixProof = "give every replica ReleaseOnCrash, and check its CrashStatus; a dead machine or a deleted pod may leave no proof"
 	if !h.hasRoll() {
 		add("no proof of an exit counts, because the head lists no voters with ReleaseOnCrash", fixProof)

@@ -37,6 +37,9 @@ func (r roll) isDeserted() bool { return r.hasRoll() && len(r.unstruck()) == 0 }
 // covers reports whether a proof with that stamp may strike a voter.
 func (r roll) covers(stamp uint64) bool { return stamp != 0 && stamp <= r.Roll.Stamp }
 
+// rewardsGivingUp reports whether the exit of the last voter would save more time than Owed still costs.
+func (h Head) rewardsGivingUp() bool { return 2*h.Roll.Owed < h.Wait }
+
 // withRoll returns h with this replica's roll, unless h has a later one. A strike stays true, because a server never
 // comes back. l may be nil.
 func (h Head) withRoll(l *Lease) Head {
@@ -76,7 +79,7 @@ func (k *Keeper) strike(ctx context.Context, o observer, h Head, v View) (isDone
 	}
 	hasNews := len(next.Struck) > len(h.Struck) || next.KeepsLock != h.KeepsLock
 	lacksQuorum := 2*len(without(v.Servers, next.Struck)) <= len(v.Servers) // The roll may lack voters that it knows.
-	isLast := slices.Equal(next.unstruck(), []string{v.Server}) && h.covers(k.config.Lease.stamps.last.Load()) && lacksQuorum && 2*h.Roll.Owed < h.Wait
+	isLast := slices.Equal(next.unstruck(), []string{v.Server}) && h.covers(k.config.Lease.stamps.last.Load()) && lacksQuorum && h.rewardsGivingUp()
 	switch {
 	case isLast && v.Leads: // A Raft leader may still finish the removal of the other voter.
 		life.Sleep(ctx, strikeInterval)
@@ -86,7 +89,10 @@ func (k *Keeper) strike(ctx context.Context, o observer, h Head, v View) (isDone
 		err = k.writeDoubt(ctx, h, next)
 	case isLast:
 		k.config.Lease.isLastVoter.Store(true)
-		k.config.Life.Fail(fault.RestartableError{Err: fmt.Errorf("%w: all other voters have exited", fault.ErrNoQuorum), Cure: "restart the process"})
+		// This cannot repeat by itself, because it takes the exit of another process each time.
+		k.config.Life.Fail(fault.RestartableError{
+			Err: fmt.Errorf("%w: all other voters have exited", fault.ErrNoQuorum), Cure: "restart the process", IsAwaited: true,
+		})
 	default:
 		return false, nil
 	}

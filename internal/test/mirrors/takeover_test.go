@@ -55,6 +55,50 @@ func TestTakeoverAfterKill(t *testing.T) {
 	}
 }
 
+// A peer that crashes again and again costs the same each time, although the survivor rejoins each time.
+func TestRepeatedKillsDelayNoTakeover(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
+	synctest.Test(t, func(t *testing.T) {
+		p := startProving(t, 2)
+		for range 8 {
+			p.kill(1)
+			ctx := p.within(quickTakeover)
+			for errorOf(p.Node(0).Set(ctx, "/k", nil)) != nil {
+				p.check(ctx.Err())
+				time.Sleep(10 * time.Millisecond)
+			}
+			p.restart(1)
+			time.Sleep(20 * time.Second)
+		}
+	})
+}
+
+// A remote client's session leaves the roll also while the cell is busy.
+func TestBusyCellForgetsClosedRemoteClient(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
+	synctest.Test(t, func(t *testing.T) {
+		p := startProving(t, 2)
+		p.Delay(5*time.Millisecond, 10*time.Millisecond)
+		for i := range 32 {
+			n := p.Node(i % 2)
+			p.spawn(func(ctx context.Context) {
+				for ; ctx.Err() == nil; time.Sleep(time.Millisecond) {
+					if l, err := n.Lock(ctx, fmt.Sprint("/busy", i)); err == nil {
+						_ = l.Unlock(ctx)
+					}
+				}
+			})
+		}
+		time.Sleep(time.Second)
+		c := p.Dial()
+		p.check(errorOf(c.Set(p.within(5*time.Second), "/other", nil)))
+		p.check(c.Close())
+		time.Sleep(500 * time.Millisecond)
+		p.kill(p.fromLeader(0)...)
+		p.wantTakeover(0, quickTakeover)
+	})
+}
+
 // The last voter has a lock, and releases it when its context ends.
 func TestTakeoverAfterSurvivorUnlocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -132,6 +176,7 @@ func TestSlowTakeoverIsExplained(t *testing.T) {
 	}{
 		{"no proof shows the exit of n0", 1, 15 * s, 22 * s, func(p proving) { p.Crash(0) }},
 		{"a remote client or a replica without a vote had a session with a lease of 5s", 1, 5 * s, 7 * s, func(p proving) { p.holdIn(p.Dial(), 5*s, 0) }},
+		{"a remote client or a replica without a vote had a session with a lease of 12s", 2, 12 * s, 28 * s, func(p proving) { p.holdIn(p.Dial(), 12*s, 0) }},
 		{"a lock had a lock-delay of 3s", 1, 3 * s, 8 * s, func(p proving) { p.hold(0, 0, 3*s) }},
 		{"the survivor n1 has kept a lock after its context ended", 2, 12 * s, 28 * s, func(p proving) { p.hold(1, 0, 0) }},
 	} {
