@@ -44,9 +44,9 @@ func (k *Keeper) logSlowTakeover(h Head) {
 	if len(unproven) == 1 && len(h.Struck) > 0 && !h.rewardsGivingUp() {
 		unproven = nil // A last voter stays on purpose, for a cause that is named below.
 	}
-	const fixProof = "give every replica ReleaseOnCrash, and check its CrashStatus; a dead machine or a deleted pod may leave no proof"
+	const fixProof = "give every replica ReleaseOnCrash, and check its CrashStatus; a dead machine, a deleted pod or a full /dev/shm may leave no proof"
 	if !h.hasRoll() {
-		add("no proof of an exit counts, because the head lists no voters with ReleaseOnCrash", fixProof)
+		add("no proof of an exit counts, because the last Raft leader lacked ReleaseOnCrash, or its cell had only just begun", fixProof)
 	} else if len(unproven) > 0 {
 		add("no proof shows the exit of "+strings.Join(unproven, ", "), fixProof)
 	}

@@ -33,6 +33,8 @@ type Lease struct {
 	clock clock.Clock
 	roll  atomic.Pointer[Roll] // of the last term that this node has led; nil if there is none
 
+	rolledAt atomic.Pointer[time.Time] // when roll last changed
+
 	// See exits.go.
 	exits       *Exits
 	stamps      stamps

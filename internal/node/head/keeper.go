@@ -155,6 +155,8 @@ func (k *Keeper) Run() {
 			pause = min(pause, max(h.Wait-k.sight.age(h), strikeInterval))
 		case err == nil && v.HasLeader:
 			pause = renewInterval
+		case err == nil && v.Root == nil: // A term's first roll comes a moment before the view that is needed to write it.
+			pause = min(pause, k.config.Lease.rollAge()+time.Millisecond)
 		case err != nil && !errors.Is(err, ErrStranger):
 			t.quiet = -pause
 			k.sight.restart()

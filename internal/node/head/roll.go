@@ -50,12 +50,21 @@ func (t *Term) setRollLocked(voters []string, owed promise) bool {
 	if r.stamp != r.announced || owed != r.owed || !slices.Equal(voters, r.voters) {
 		r.voters, r.owed = voters, owed
 		l.roll.Store(&Roll{r.stamp, voters, owed.lease + owed.delay, owed.delay})
+		l.rolledAt.Store(new(time.Now()))
 		life.Wake(l.due)
 	}
 	if r.stamp != r.announced && l.announce(r.stamp) {
 		r.announced = r.stamp
 	}
 	return r.stamp == r.announced
+}
+
+// rollAge returns the time since this replica's roll last changed, or retryInterval if it has none. l may be nil.
+func (l *Lease) rollAge() time.Duration {
+	if l == nil || l.rolledAt.Load() == nil {
+		return retryInterval
+	}
+	return time.Since(*l.rolledAt.Load())
 }
 
 // admitToRoll reports whether a command may promise this lease and lock-delay. It does not wait for the store.

@@ -81,7 +81,7 @@ func (c *tenants) failOver(prefix string, proceed func(write func() error) error
 func TestUnnoticedFailoverIsRepaired(t *testing.T) {
 	for _, lost := range []string{"part", "copy"} {
 		inBubble(t, lost, func(t *testing.T) {
-			c := startTiny(t, 1)
+			c := startTiny(t, 1, lagging) // Each write would have a save of its own otherwise, and the next one would notice.
 			hasHappened := c.failOver(lost, func(write func() error) error { return write() })
 			for i := 0; !hasHappened.Load(); i++ {
 				if c.fill(i%4*10, i%4*10+10); i > 100 {

@@ -59,7 +59,7 @@ func isSecond(e chubby.Entry, _ error) bool { return string(e.Data) == "2" }
 // looks are the ways to learn that /k has the value "2", and that /dir/new exists.
 var looks = map[string]func(context.Context, *chubby.Client) bool{
 	"Get": func(ctx context.Context, c *chubby.Client) bool {
-		soon, cancel := context.WithTimeout(ctx, time.Second) // Only the second read fills a member's cache.
+		soon, cancel := context.WithTimeout(ctx, 100*time.Millisecond) // Only the second read fills a member's cache.
 		defer cancel()
 		return isSecond(c.Get(soon, "/k")) || isSecond(c.Get(ctx, "/k"))
 	},

@@ -105,8 +105,8 @@ func startTenants(t *testing.T, size, keyBytes int, link *meter, opts ...func(*c
 }
 
 // startTiny returns a cell whose 40 keys are saved in tiny pieces.
-func startTiny(t *testing.T, size int) *tenants {
-	c := startTenants(t, size, tinyKey, newMeter(), withTinyPieces)
+func startTiny(t *testing.T, size int, opts ...func(*chubby.Options)) *tenants {
+	c := startTenants(t, size, tinyKey, newMeter(), append(opts, withTinyPieces)...)
 	c.fill(0, 40)
 	time.Sleep(10 * time.Second)
 	return c

@@ -73,6 +73,35 @@ func TestRepeatedKillsDelayNoTakeover(t *testing.T) {
 	})
 }
 
+// The Raft leader has a lifeline to a new voter at once, so that this voter can prove its exit.
+func TestTakeoverJustAfterVote(t *testing.T) {
+	for _, after := range []time.Duration{30 * time.Millisecond, 300 * time.Millisecond} {
+		inBubble(t, fmt.Sprint(after), func(t *testing.T) {
+			p := startProving(t, 1)
+			p.check(p.Node(p.Add()).WaitReady(p.within(time.Minute)))
+			for len(p.roll().Voters) < 2 {
+				time.Sleep(time.Millisecond)
+			}
+			time.Sleep(after)
+			p.kill(0)
+			p.wantTakeover(0, quickTakeover)
+		})
+	}
+}
+
+// A program may crash soon after it has begun to lead.
+func TestTakeoverJustAfterTakeover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := startProving(t, 1)
+		for range 10 {
+			p.kill(0)
+			p.restart(0)
+			p.wantTakeover(0, quickTakeover)
+			time.Sleep(100 * time.Millisecond) // for the cell's first save
+		}
+	})
+}
+
 // A remote client's session leaves the roll also while the cell is busy.
 func TestBusyCellForgetsClosedRemoteClient(t *testing.T) {
 	slow.SkipUnlessEnabled(t)

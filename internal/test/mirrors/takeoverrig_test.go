@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chubbygo/chubby"
+	"github.com/chubbygo/chubby/internal/node/head"
 	"github.com/chubbygo/chubby/internal/test/memmirror"
 )
 
@@ -53,6 +54,13 @@ func (p proving) fromLeader(places ...int) (indexes []int) {
 		indexes = append(indexes, (p.Index(p.Leader())+place)%len(p.Nodes()))
 	}
 	return indexes
+}
+
+// roll returns the roll that the store has.
+func (p proving) roll() head.Roll {
+	h, err := head.Parse([]byte(p.store.Values()["head"]))
+	p.check(err)
+	return h.Roll
 }
 
 func (p proving) refuseWrites(isRefused bool) {
