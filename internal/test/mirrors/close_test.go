@@ -98,7 +98,8 @@ func TestWaitingReplicasAwaitLongLastSave(t *testing.T) {
 			}
 			return write()
 		})
-		old.setPath("/large", noise(64<<10)) // It needs a seal and a copy.
+		old.setPath("/large", noise(200<<10)) // They need a seal and a copy.
+		old.setPath("/larger", noise(201<<10))
 		old.set("2")
 		old.Stop(0)
 		next.want("2", 5*time.Second)

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/internal/test/memmirror"
 	"github.com/chubbygo/chubby/internal/test/slow"
 )
@@ -18,7 +19,7 @@ import (
 func TestFailoverBeforeAnySwapLeavesCopyWhole(t *testing.T) {
 	slow.SkipUnlessEnabled(t)
 	synctest.Test(t, func(t *testing.T) {
-		c := startTiny(t, 1)
+		c := startTiny(t, 1, lagging)
 		past, copies := []memmirror.Values{c.link.Store.Values()}, map[string]bool{}
 		c.link.OnSwap(func(name string, _ int, write func() error) error {
 			if name == "head" {
@@ -79,9 +80,11 @@ func (c *tenants) failOver(prefix string, proceed func(write func() error) error
 
 // The store loses a new piece, or a new copy, and no call fails. The cell saves those keys again within seconds.
 func TestUnnoticedFailoverIsRepaired(t *testing.T) {
-	for _, lost := range []string{"part", "copy"} {
-		inBubble(t, lost, func(t *testing.T) {
-			c := startTiny(t, 1, lagging) // Each write would have a save of its own otherwise, and the next one would notice.
+	withOneCopy := func(o *chubby.Options) { o.Hooks.PieceBytes = 0 }
+	for name, opts := range map[string][]func(*chubby.Options){"part": nil, "copy": nil, "copy of a small cell": {withOneCopy}} {
+		inBubble(t, name, func(t *testing.T) {
+			lost, _, _ := strings.Cut(name, " ")
+			c := startTiny(t, 1, append(opts, lagging)...) // Otherwise each write has a save of its own, which would notice.
 			hasHappened := c.failOver(lost, func(write func() error) error { return write() })
 			for i := 0; !hasHappened.Load(); i++ {
 				if c.fill(i%4*10, i%4*10+10); i > 100 {

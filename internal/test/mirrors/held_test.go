@@ -59,9 +59,14 @@ func isSecond(e chubby.Entry, _ error) bool { return string(e.Data) == "2" }
 // looks are the ways to learn that /k has the value "2", and that /dir/new exists.
 var looks = map[string]func(context.Context, *chubby.Client) bool{
 	"Get": func(ctx context.Context, c *chubby.Client) bool {
-		soon, cancel := context.WithTimeout(ctx, 100*time.Millisecond) // Only the second read fills a member's cache.
-		defer cancel()
-		return isSecond(c.Get(soon, "/k")) || isSecond(c.Get(ctx, "/k"))
+		for range 2 { // The second read starts a member's cache, and the third one fills it.
+			soon, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+			shows := isSecond(c.Get(soon, "/k"))
+			if cancel(); shows {
+				return true
+			}
+		}
+		return isSecond(c.Get(ctx, "/k"))
 	},
 	"FastGet": func(ctx context.Context, c *chubby.Client) bool { return isSecond(c.FastGet(ctx, "/k")) },
 	"List": func(ctx context.Context, c *chubby.Client) bool {

@@ -106,7 +106,7 @@ func startTenants(t *testing.T, size, keyBytes int, link *meter, opts ...func(*c
 
 // startTiny returns a cell whose 40 keys are saved in tiny pieces.
 func startTiny(t *testing.T, size int, opts ...func(*chubby.Options)) *tenants {
-	c := startTenants(t, size, tinyKey, newMeter(), append(opts, withTinyPieces)...)
+	c := startTenants(t, size, tinyKey, newMeter(), append([]func(*chubby.Options){withTinyPieces}, opts...)...)
 	c.fill(0, 40)
 	time.Sleep(10 * time.Second)
 	return c

@@ -61,6 +61,8 @@ func TestRepeatedKillsDelayNoTakeover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := startProving(t, 2)
 		for range 8 {
+			p.check(p.Node(0).TransferLeadership(p.within(time.Minute), "n1")) // A Raft leader would only remove its peer.
+			time.Sleep(time.Second)
 			p.kill(1)
 			ctx := p.within(quickTakeover)
 			for errorOf(p.Node(0).Set(ctx, "/k", nil)) != nil {
