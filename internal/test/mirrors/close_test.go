@@ -98,8 +98,9 @@ func TestWaitingReplicasAwaitLongLastSave(t *testing.T) {
 			}
 			return write()
 		})
-		old.setPath("/large", noise(200<<10)) // They need a seal and a copy.
-		old.setPath("/larger", noise(201<<10))
+		for _, path := range []string{"/a", "/b", "/c"} { // They need two slow writes.
+			old.setPath(path, noise(200<<10))
+		}
 		old.set("2")
 		old.Stop(0)
 		next.want("2", 5*time.Second)

@@ -43,8 +43,8 @@ func TestFailoverBeforeAnySwapLeavesCopyWhole(t *testing.T) {
 			return err
 		})
 		random := rand.New(rand.NewPCG(1, 2))
-		for range 50 {
-			c.write(random.Perm(40)[:3]...)
+		for range 80 {
+			c.write(random.Perm(40)[:1+random.IntN(8)]...)
 			time.Sleep(time.Second)
 		}
 		time.Sleep(5 * time.Second)
