@@ -91,10 +91,10 @@ func TestWaitingReplicasAwaitLongLastSave(t *testing.T) {
 		link.OnSwap(func(name string, _ int, write func() error) error {
 			switch {
 			case name == "head":
-			case time.Since(began) < time.Second: // So Close has no attempt left for the head.
+			case time.Since(began) < 2800*time.Millisecond: // So Close has no attempt left for the head.
 				return errors.New("connection reset")
 			default:
-				time.Sleep(8 * time.Second)
+				time.Sleep(9800 * time.Millisecond)
 			}
 			return write()
 		})
