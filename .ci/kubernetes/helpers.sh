@@ -82,22 +82,19 @@ create_volumes() {
 	done | kubectl apply -f -
 }
 
-# apply_with_mirror EDIT... applies deployment.yaml with a mirror in ConfigMaps.
-apply_with_mirror() {
-	create_role
-	apply deployment.yaml 's|^        env:$|&\n        - {name: CHUBBY_MIRROR, value: "kubernetes:///orders"}|' "$@"
+# set_mirror URL creates or changes the Secret from which mirror.yaml reads the URL.
+set_mirror() { kubectl create secret generic orders-mirror --from-literal=url="$1" --dry-run=client -o yaml | kubectl apply -f -; }
+
+# use_configmaps gives the pods of mirror.yaml a mirror in ConfigMaps, as configmaps.yaml says.
+use_configmaps() {
+	namespaces+=("$namespace-mirror")
+	edited configmaps.yaml "s/orders-mirror/$namespace-mirror/" "s/namespace: default/namespace: $namespace/" |
+		"$cluster" kubectl apply -f -
+	set_mirror "kubernetes://$namespace-mirror/orders"
 }
 
-# The pods get the rights that the documentation of kubewitness names for a mirror, and no others.
-create_role() {
-	kubectl apply -f - <<-END
-		apiVersion: rbac.authorization.k8s.io/v1
-		kind: Role
-		metadata: {name: mirror}
-		$(sed -n '/^\/\/ # Mirror/,/^\/\/ Above/s|^//\t||p' contrib/witness/kubewitness/kubewitness.go)
-	END
-	kubectl create rolebinding mirror --role mirror --serviceaccount "$namespace:default"
-}
+stop_all_pods() { kubectl scale deployment/orders --replicas=0 && await 300 has_no_pods; }
+has_no_pods() { names=$(pods) && [ -z "$names" ]; }
 
 create_namespace() {
 	kubectl create namespace "$1"
