@@ -41,7 +41,7 @@ func (r *robot) isInterrupted(command string) bool {
 func (r *robot) followLostForGood(report health.Report) bool {
 	r.took("runbook")
 	r.stopAll()
-	_, section, _ := strings.Cut(r.runbook, "### Lost for good")
+	_, section, _ := strings.Cut(r.runbook, "## Lost for good")
 	section, _, _ = strings.Cut(section, "\n## ")
 	candidates := r.survivors()
 	if strings.Contains(section, "--dry-run") || len(candidates) == 0 {

@@ -10,7 +10,7 @@ import (
 	"github.com/chubbygo/chubby/internal/protocol/cure"
 )
 
-// An operator who follows "Reconnect replicas without disks" in docs/operations.md ends with one cell
+// An operator who follows "Reconnect replicas without disks" in docs/join-runbook.md ends with one cell
 // that has the keys of both cells.
 func TestRiskOfTwoCellsEndsWithAllKeys(t *testing.T) {
 	runFleetCase(t, "the dead entries are a newer cell", false, func(f *fleet) {

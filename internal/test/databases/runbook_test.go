@@ -12,12 +12,13 @@ import (
 	"github.com/chubbygo/chubby/internal/frontend/fencerow"
 )
 
-// The statement in operations.md ends a frozen holder's transaction, but neither its successors nor a commit.
+// The statement in sql.md ends a frozen holder's transaction, but neither its successors nor a commit.
 func TestOperatorFreesRow(t *testing.T) {
 	needServers(t)
-	page, err := os.ReadFile("../../../docs/operations.md")
+	page, err := os.ReadFile("../../../docs/sql.md")
 	must(t, err)
-	_, statement, _ := strings.Cut(string(page), "```sql\n")
+	_, statement, _ := strings.Cut(string(page), "### Free the row by hand\n")
+	_, statement, _ = strings.Cut(statement, "```sql\n")
 	statement, _, _ = strings.Cut(statement, ";")
 	row, err := fencerow.Name("", lockPath, token(lockPath, 1))
 	must(t, err)
