@@ -168,7 +168,8 @@ spec:
           timeoutSeconds: 5
           periodSeconds: 2
           # Keep a ready pod ready. readyz fails on all pods together in a Raft election, in a long
-          # outage of the store and at the quota, which would empty the load balancer.
+          # outage of the store and at the quota, which would empty the load balancer. A container
+          # that restarts, however, gets no requests until readyz has passed again.
           failureThreshold: 1000000000
         # Fails only if a restart may help, as it does for a stuck leader, and not while the store is down.
         livenessProbe:
