@@ -29,12 +29,16 @@ func (s *server) createMirrorTable(t testing.TB) *database {
 	return d
 }
 
-// openByURL opens a mirror that reaches d through the socket in dir.
-func (d *database) openByURL(t testing.TB, dir string) witness.Mirror {
+// mirrorURL returns the URL, without a mirror's name, that reaches d through the socket in dir.
+func (d *database) mirrorURL(dir string) string {
 	if d.isPostgres() {
-		return openURL(t, "postgres://app@/"+d.name+"?port=5432&host="+dir)
+		return "postgres://app@/" + d.name + "?port=5432&host=" + dir
 	}
-	return openURL(t, "mysql://root@localhost/"+d.name+"?ssl-mode=DISABLED&socket="+filepath.Join(dir, socketName))
+	return "mysql://root@localhost/" + d.name + "?ssl-mode=DISABLED&socket=" + filepath.Join(dir, socketName)
+}
+
+func (d *database) openByURL(t testing.TB, dir string) witness.Mirror {
+	return openURL(t, d.mirrorURL(dir))
 }
 
 func openURL(t testing.TB, url string) witness.Mirror {

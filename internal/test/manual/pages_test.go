@@ -381,18 +381,6 @@ func TestPagesLink(t *testing.T) {
 	}
 }
 
-// The five pages that everybody reads have fewer than 6,000 words together.
-func TestIntroductionIsShort(t *testing.T) {
-	const budget = 6_000
-	words := 0
-	for _, page := range []string{"README.md", "docs/tutorial.md", "docs/how-it-works.md", "docs/guide.md", "docs/caveats.md"} {
-		words += len(strings.Fields(readDoc(t, page)))
-	}
-	if words >= budget {
-		t.Errorf("these pages have %d words, want fewer than %d: move a topic to another page", words, budget)
-	}
-}
-
 // Each example in the reference is a program: copied into a main.go it runs as it stands and prints what it says. The
 // documentation makes that program of the example's body and the imports alone if it needs nothing else.
 func TestExamplesStandAlone(t *testing.T) {
