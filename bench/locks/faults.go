@@ -4,6 +4,7 @@ package main
 
 import (
 	"log"
+	"slices"
 	"syscall"
 	"time"
 
@@ -30,7 +31,8 @@ func allFaults() []fault {
 	return []fault{
 		{name: "unlock", endsProcess: true, inject: func(r *run) { r.holder.stop(syscall.SIGTERM) }},
 		{name: "kill", endsProcess: true, inject: (*run).killHolder},
-		{name: "kill-proxied", proxied: true, inject: (*run).killHolder},
+		{name: "kill-all", inject: (*run).restartReplicas},
+		{name: "kill-proxied", proxied: true, endsProcess: true, inject: (*run).killHolder},
 		{name: "power-off", inject: (*run).powerOffHolder},
 		{name: "cut-off", inject: (*run).cutOffHolder},
 		{name: "pause", inject: (*run).pauseHolder},
@@ -46,6 +48,19 @@ func allFaults() []fault {
 	}
 }
 
+// appliesTo reports whether a run of s under f would measure anything.
+func (f fault) appliesTo(s system) bool {
+	switch f.name {
+	case "failover":
+		return !s.holderLeads // otherwise the fault "kill" covers this
+	case "kill-all":
+		return s.replicas == 3
+	case "pause":
+		return s.replicas != 1 // B would start only after the pause
+	}
+	return true
+}
+
 func faultNamed(name string) fault {
 	for _, f := range allFaults() {
 		if f.name == name {
@@ -57,6 +72,21 @@ func faultNamed(name string) fault {
 }
 
 func (r *run) killHolder() { r.holder.stop(syscall.SIGKILL) }
+
+// restartReplicas kills all three replicas at the same moment, and restarts them on their machines.
+// All three ask for the lock again, and the one that gets it counts as B.
+func (r *run) restartReplicas() {
+	stopTogether(syscall.SIGKILL, r.holder, r.waiter, r.third)
+	var waiters []*process
+	for _, host := range []string{holderHost, waiterHost, thirdHost} {
+		r.startWaiter(host)
+		waiters = append(waiters, r.waiter)
+	}
+	if !waitUntil(handOverTimeout, func() bool { return slices.ContainsFunc(waiters, (*process).wasGranted) }) {
+		log.Fatal("no replica gets the lock after the restart")
+	}
+	r.waiter = waiters[slices.IndexFunc(waiters, (*process).wasGranted)]
+}
 
 // powerOffHolder takes A's link down before it kills A, so that no FIN or reset reaches the
 // servers.
@@ -91,9 +121,9 @@ func (r *run) killLeader() {
 	leader.stop(syscall.SIGKILL)
 }
 
-// cutOffServers separates both A and B from the servers for outageTime.
+// cutOffServers separates A, B and a third replica from the servers for outageTime.
 func (r *run) cutOffServers() {
-	heal := partition([]string{holderHost, waiterHost}, r.Servers)
+	heal := partition([]string{holderHost, waiterHost, thirdHost}, r.Servers)
 	r.faultAt = now()
 	time.Sleep(outageTime)
 	heal()
@@ -101,12 +131,7 @@ func (r *run) cutOffServers() {
 
 // restartServers ends all servers at the same moment, and restarts them after downtime.
 func (r *run) restartServers(signal syscall.Signal, downtime time.Duration) {
-	for _, s := range r.servers {
-		s.signal(signal)
-	}
-	for _, s := range r.servers {
-		<-s.Done
-	}
+	stopTogether(signal, r.servers...)
 	time.Sleep(downtime)
 	r.startServers()
 }

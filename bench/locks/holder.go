@@ -27,6 +27,7 @@ const (
 const (
 	eventGranted = "granted"
 	eventLost    = "lost"
+	eventLeads   = "leads" // in place of a token: the number of voters on the Raft leader, or 0 elsewhere
 )
 
 // belief is what a client library tells its program about a lock.

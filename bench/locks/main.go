@@ -8,7 +8,7 @@
 //
 // In each run, process A holds a lock and process B waits for it. A, B and each server have a
 // network namespace of their own, and the run's namespace is the router between them. The program
-// starts itself again for the run, for A, for B and for each chubby server.
+// starts itself again for the run, for A, for B and for each other member of a cell.
 package main
 
 import (
@@ -37,6 +37,7 @@ const (
 	roleHolder       = "holder"
 	roleWaiter       = "waiter"
 	roleChubbyServer = "chubby-server"
+	roleIdleReplica  = "idle-replica"
 )
 
 // job describes one run. Each process of the run gets it as an argument.
@@ -69,6 +70,7 @@ func main() {
 		roleHolder:       runHolder,
 		roleWaiter:       runWaiter,
 		roleChubbyServer: runChubbyServer,
+		roleIdleReplica:  runIdleReplica,
 	}
 	switch role := flag.Arg(0); {
 	case *repetitions < 1 || *parallel < 1:
@@ -97,8 +99,7 @@ func planJobs(wantSystem, wantFault *regexp.Regexp, repetitions int) []job {
 	for repetition := range repetitions {
 		for _, f := range allFaults() {
 			for _, s := range allSystems() {
-				killsHolder := f.killsLeader && s.holderLeads // the fault "kill" covers this
-				if killsHolder || s.restartsHolder && !f.endsProcess || !wantSystem.MatchString(s.name) || !wantFault.MatchString(f.name) {
+				if !f.appliesTo(s) || !wantSystem.MatchString(s.name) || !wantFault.MatchString(f.name) {
 					continue
 				}
 				phase := (float64(repetition) + rand.Float64()) / float64(repetitions)

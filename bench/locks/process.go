@@ -60,8 +60,12 @@ func (p *process) recordEvent(line string) {
 	p.events[name] = &e
 }
 
-// event returns the event with this name, or nil if the process has not printed it.
+// event returns the event with this name, or nil if the process has not printed it. A nil process
+// has not started yet.
 func (p *process) event(name string) *event {
+	if p == nil {
+		return nil
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.events[name]
@@ -82,7 +86,14 @@ func (p *process) isDone() bool {
 func (p *process) signal(s syscall.Signal) { check(p.Signal(s)) }
 
 // stop sends a signal, and waits until the process has exited.
-func (p *process) stop(s syscall.Signal) {
-	p.signal(s)
-	<-p.Done
+func (p *process) stop(s syscall.Signal) { stopTogether(s, p) }
+
+// stopTogether sends a signal to all the processes, and then waits until they have exited.
+func stopTogether(s syscall.Signal, processes ...*process) {
+	for _, p := range processes {
+		p.signal(s)
+	}
+	for _, p := range processes {
+		<-p.Done
+	}
 }

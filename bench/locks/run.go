@@ -31,6 +31,7 @@ type run struct {
 	servers []*process // in the order of job.Servers
 	holder  *process   // A
 	waiter  *process   // B
+	third   *process   // the third replica of a cell with a mirror, or nil
 
 	faultAt   time.Duration // when the fault began
 	resumedAt time.Duration // when A was resumed after a pause, or 0
@@ -50,8 +51,12 @@ func runOnce(j job) {
 	r.startClients()
 	r.faultAt = now()
 	r.fault.inject(r)
-	if r.system.restartsHolder {
+	switch {
+	case r.system.replicas != 1: // B waits already
+	case r.fault.endsProcess:
 		r.startWaiter(holderHost)
+	case !r.fault.survivable:
+		r.startWaiter(waiterHost)
 	}
 	check(json.NewEncoder(os.Stdout).Encode(r.observe()))
 }
@@ -69,6 +74,9 @@ func (r *run) createMachines() {
 		if m.Addr != holderHost && m.Addr != waiterHost {
 			r.Servers = append(r.Servers, m.Addr)
 		}
+	}
+	if r.system.replicas == 3 {
+		r.machines[thirdHost] = must(netns.NewRouted(4))
 	}
 	if r.fault.proxied {
 		r.proxy = startProxy()
@@ -89,14 +97,20 @@ func (r *run) startClients() {
 	if !waitUntil(startTimeout, r.holder.wasGranted) {
 		log.Fatal("A does not get the lock")
 	}
-	if !r.system.restartsHolder {
+	if r.system.replicas != 1 {
 		r.startWaiter(waiterHost)
+	}
+	if r.system.replicas == 3 {
+		r.third = r.startOn(thirdHost, func(j job) []string { return j.command(roleIdleReplica) })
 	}
 	renewalInterval := r.system.lease / 3
 	time.Sleep(settleTime + r.system.warmUp + time.Duration(r.Phase*float64(renewalInterval)))
 
 	if r.system.holderLeads && r.system.findLeader(r.job) >= 0 {
 		log.Fatal("the cell leader has changed before the fault")
+	}
+	if e := r.holder.event(eventLeads); r.system.replicas > 0 && (e == nil || int(e.token) != r.system.voters) {
+		log.Fatal("A is not the Raft leader of a settled cell before the fault")
 	}
 	if r.holder.isDone() || r.waiter != nil && (r.waiter.wasGranted() || r.waiter.isDone()) {
 		log.Fatal("the lock has moved before the fault")
@@ -137,7 +151,7 @@ func (r *run) observe() result {
 	res.System, res.Fault, res.Run = r.System, r.Fault, filepath.Base(r.Dir)
 
 	// If A has kept the lock, check that B was still waiting: B must get the lock when A unlocks.
-	if !r.waiter.wasGranted() && !r.holder.isDone() {
+	if r.waiter != nil && !r.waiter.wasGranted() && !r.holder.isDone() {
 		r.holder.signal(syscall.SIGTERM)
 		res.Stuck = !waitUntil(aftermathTime, r.waiter.wasGranted)
 	}

@@ -19,8 +19,12 @@ type system struct {
 	servers     int            // the number of processes besides A and B
 	holderLeads bool           // A is itself a server, and leads the others
 	stopSignal  syscall.Signal // the signal that shuts a server down gracefully
-	// restartsHolder means that B is no second process, but A after a restart on its machine.
-	restartsHolder bool
+
+	// replicas is the size of a cell with a mirror, and 0 for other systems. With one replica, B
+	// starts only when A is gone. A third replica locks nothing.
+	replicas       int
+	voters         int  // how many of the replicas vote once the cell has settled
+	releaseOnCrash bool // the option of the replicas
 	// warmUp is how much longer than settleTime B needs to be ready for a fault.
 	warmUp time.Duration
 
@@ -42,8 +46,12 @@ func allSystems() []system {
 		systems = append(systems, variant.system())
 	}
 	return append(systems,
-		mirrorSystem("chubby-mirror-1", 1),
-		mirrorSystem("chubby-mirror-2", 2),
+		mirrorSystem("chubby-release-mirror-1", 1, true),
+		mirrorSystem("chubby-release-mirror-2", 2, true),
+		mirrorSystem("chubby-release-mirror-3", 3, true),
+		mirrorSystem("chubby-mirror-1", 1, false),
+		mirrorSystem("chubby-mirror-2", 2, false),
+		mirrorSystem("chubby-mirror-3", 3, false),
 		etcdSystem("etcd", etcdDefaultTTL),
 		etcdSystem("etcd-12s", tunedLease),
 		etcdSystem("etcd-3s", 3*time.Second),
