@@ -159,17 +159,18 @@ spec:
             sleep:
               seconds: 5
         # A new pod is ready once it works in the cell. So a rollout with a wrong secret, cell name
-        # or password stalls, and the old pods keep working.
+        # or password stalls, and the old pods keep working. The parameter lets a pod become ready
+        # in a cell that has reached its quota. Its value does not matter.
         readinessProbe:
           httpGet:
-            path: /chubby/readyz
+            path: /chubby/readyz?startup=orders
             port: http
           # A healthy pod with saturated CPUs can take 2 s to respond, and the default is 1 s.
           timeoutSeconds: 5
           periodSeconds: 2
-          # Keep a ready pod ready. readyz fails on all pods together in a Raft election, in a long
-          # outage of the store and at the quota, which would empty the load balancer. A container
-          # that restarts, however, gets no requests until readyz has passed again.
+          # Keep a ready pod ready. readyz fails on all pods together in a Raft election and in a long
+          # outage of the store, which would empty the load balancer. A container that restarts,
+          # however, gets no requests until readyz has passed again.
           failureThreshold: 1000000000
         # Fails only if a restart may help, as it does for a stuck leader, and not while the store is down.
         livenessProbe:
