@@ -25,6 +25,9 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbyhttp"
+	"github.com/chubbygo/chubby/contrib/witness"
+	_ "github.com/go-sql-driver/mysql" // keep the driver of your database
+	_ "github.com/jackc/pgx/v5/stdlib"
 )
 
 func main() {
@@ -46,6 +49,11 @@ func run(ctx context.Context, orders http.Handler) error {
 	opts, err := chubby.LoadDialEnv()
 	if err != nil {
 		return err
+	}
+	if url := os.Getenv("CHUBBY_MIRROR"); url != "" && len(opts.Addrs) == 0 {
+		if opts.Mirror, err = witness.OpenMirror(url); err != nil {
+			return err
+		}
 	}
 	opts.Name = os.Getenv("ORDERS_NAME")
 	client, err := chubby.Dial(ctx, opts)
