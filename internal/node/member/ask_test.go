@@ -15,7 +15,7 @@ import (
 // other nodes.
 func TestOnlyMembersMayChangeMembership(t *testing.T) {
 	inThree(t, func(t *testing.T, nodes []*Node, lead *Node) {
-		remove := wire.KindMember.AppendMemberCall(nil, &wire.MemberCall{Op: wire.MemberRemove, Server: string(nodes[0].server)})
+		remove := wire.KindMember.AppendMemberCall(nil, &wire.MemberCall{Op: wire.MemberRemove, Server: string(nodes[0].Server())})
 		for _, from := range []transport.PeerInfo{{}, {ID: "n9", Server: "n9.x"}, {ID: "n0", Server: "n0.x"}} {
 			if _, err := lead.memberCallHandler(wire.KindMember)(t.Context(), from, remove); !errors.Is(err, fault.ErrPermission) {
 				t.Errorf("asked by %q: %v", from.Server, err)
@@ -47,7 +47,7 @@ func TestOnlyMembersMayChangeMembership(t *testing.T) {
 		}
 		for _, n := range nodes {
 			if n != lead {
-				if _, err := n.memberCallHandler(wire.KindMember)(t.Context(), transport.PeerInfo{ID: "n0", Server: nodes[0].server}, remove); !errors.Is(err, transport.ErrNotLeader) {
+				if _, err := n.memberCallHandler(wire.KindMember)(t.Context(), transport.PeerInfo{ID: "n0", Server: nodes[0].Server()}, remove); !errors.Is(err, transport.ErrNotLeader) {
 					t.Errorf("asked of a follower: %v", err)
 				}
 			}

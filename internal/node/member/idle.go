@@ -112,6 +112,6 @@ func (n *Node) followerTimeouts() (heartbeat, election time.Duration) {
 }
 
 func (n *Node) isNonvoter() bool {
-	me, listed := leadership.FindServer(n.Servers(), n.server)
+	me, listed := leadership.FindServer(n.Servers(), n.Server())
 	return listed && me.Suffrage == raft.Nonvoter
 }

@@ -31,7 +31,7 @@ func TestWriteDoesNotWaitForCachesOfEndedTerm(t *testing.T) {
 		p.Pause(false)
 
 		transfer(t, lead, next)
-		for id, changed := lead.Leader(); id != next.server; id, changed = lead.Leader() {
+		for id, changed := lead.Leader(); id != next.Server(); id, changed = lead.Leader() {
 			<-changed
 		}
 		p.applyBatch(taken, term)

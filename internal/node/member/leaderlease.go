@@ -45,7 +45,7 @@ func (n *Node) hasSpareVoter(limit time.Duration) bool {
 		return true
 	}
 	for _, id := range voters {
-		if id == n.server || n.hasResponded(id, limit) {
+		if id == n.Server() || n.hasResponded(id, limit) {
 			responding++
 		}
 	}

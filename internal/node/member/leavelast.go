@@ -33,7 +33,7 @@ import (
 // a time. They wait for that, because each change needs a quorum. All give up if no vote has gone for leaveTimeout.
 func (n *Node) ShrinkToLeader() {
 	fewest, limit := math.MaxInt, time.Time{}
-	for voters := n.Voters(); len(voters) > 1 && slices.Contains(voters, n.server); voters = n.Voters() {
+	for voters := n.Voters(); len(voters) > 1 && slices.Contains(voters, n.Server()); voters = n.Voters() {
 		if len(voters) < fewest {
 			fewest, limit = len(voters), time.Now().Add(leaveTimeout)
 		}
@@ -55,14 +55,14 @@ func (n *Node) areOthersDone(voters []raft.ServerID) bool {
 	n.leaving.mu.Lock()
 	defer n.leaving.mu.Unlock()
 	return !slices.ContainsFunc(voters, func(id raft.ServerID) bool {
-		return id != n.server && !witness.Is(id) && !n.leaving.mu.others[id].isDone
+		return id != n.Server() && !witness.Is(id) && !n.leaving.mu.others[id].isDone
 	})
 }
 
 // HasEndedAlone reports whether the cell has ended with this node, whose Raft must have ended. If so, it returns
 // only when the last read lease is over, which takes at most about readlease.Max.
 func (n *Node) HasEndedAlone() bool {
-	isOnlyVoter := slices.Equal(n.Voters(), []raft.ServerID{n.server})
+	isOnlyVoter := slices.Equal(n.Voters(), []raft.ServerID{n.Server()})
 	hasAppliedLog := n.raft.Load().LastIndex() <= n.Root().Index()
 	return isOnlyVoter && hasAppliedLog && n.readLease.Wait(context.Background()) == nil
 }

@@ -57,7 +57,7 @@ func setLater(n *Node, path, value string) func() bool {
 // transfer moves Raft leadership from one node to another.
 func transfer(t *testing.T, from, to *Node) {
 	t.Helper()
-	if _, err := from.AskLeader(t.Context(), &wire.MemberCall{Op: wire.MemberTransfer, ID: string(from.server), Server: string(to.server)}); err != nil {
+	if _, err := from.AskLeader(t.Context(), &wire.MemberCall{Op: wire.MemberTransfer, ID: string(from.Server()), Server: string(to.Server())}); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -161,7 +161,7 @@ func (n *Node) leadReleases(r route) {
 
 func (n *Node) hasOtherVoters() bool {
 	return slices.ContainsFunc(witness.Nodes(n.Committed()).Servers, func(s raft.Server) bool {
-		return s.Suffrage == raft.Voter && s.ID != n.server
+		return s.Suffrage == raft.Voter && s.ID != n.Server()
 	})
 }
 

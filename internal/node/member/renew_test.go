@@ -77,7 +77,7 @@ func TestKeepAliveOutlastsLostContact(t *testing.T) {
 func TestKeepAliveFollowsNewLeader(t *testing.T) {
 	renewBehindSlowLeader(t, func(t *testing.T, lead, follower *Node) bool {
 		address := raft.ServerAddress(follower.transport.Addr())
-		if err := lead.Raft().LeadershipTransferToServer(follower.server, address).Error(); err != nil {
+		if err := lead.Raft().LeadershipTransferToServer(follower.Server(), address).Error(); err != nil {
 			t.Error(err)
 		}
 		return false

@@ -1,9 +1,15 @@
 package member
 
 import (
+	"context"
+	"errors"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/chubbygo/chubby/internal/state/command"
+	"github.com/chubbygo/chubby/internal/test/memnet"
 )
 
 // Ids of one node grow, however many are asked for at a moment, and whatever the clock does. That
@@ -40,4 +46,20 @@ func TestSessionIDs(t *testing.T) {
 			t.Errorf("id %d, %v, floor %d", id, err, floor)
 		}
 	}
+}
+
+// A node may get a new server id while a session already waits for its cell. The race detector checks this test.
+func TestRenameBesideWaitingSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := connect(t, memnet.New().Host("n0"), Config{}, "n0")
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		var renaming sync.WaitGroup
+		renaming.Go(func() { n.Rename("n0.renamed") })
+		_, err := n.Establish(ctx, &command.Command{Kind: command.KindOpenSession})
+		renaming.Wait()
+		if !errors.Is(err, context.DeadlineExceeded) || n.Server() != "n0.renamed" {
+			t.Errorf("got %v and the id %q, want a timeout and n0.renamed", err, n.Server())
+		}
+	})
 }

@@ -30,7 +30,7 @@ func (n *Node) stepDownIfBlocked() {
 	var unheard []raft.ServerID
 	var dialErr error
 	for _, id := range voters {
-		if id == n.server {
+		if id == n.Server() {
 			receiving++
 			continue
 		}
@@ -91,7 +91,7 @@ func (n *Node) shutOutQuorum() (shutOut []raft.ServerID) {
 	voters := n.Voters()
 	for _, id := range voters {
 		_, silent, ok := n.transport.Matched(id)
-		if ok && silent < n.transport.Silence() && id != n.server && !witness.Is(id) && !n.transport.IsCalledBy(id) {
+		if ok && silent < n.transport.Silence() && id != n.Server() && !witness.Is(id) && !n.transport.IsCalledBy(id) {
 			shutOut = append(shutOut, id)
 		}
 	}
@@ -114,7 +114,7 @@ func (n *Node) stepDownIfReplaceable() {
 		}
 	}
 	// The dials can take seconds, so check again that the quorum is still shut out.
-	if shutOut != nil && !n.transport.CanConnect(n.Life(), shutOut[0], n.server) && n.shutOutQuorum() != nil {
+	if shutOut != nil && !n.transport.CanConnect(n.Life(), shutOut[0], n.Server()) && n.shutOutQuorum() != nil {
 		n.log.Warn("leadership given up", "cause", "the other members cannot connect to this node",
 			"cure", "check this node's address and free file descriptors, and the firewall for its port")
 		n.transport.Rest(n.blockedTimeout())
