@@ -5,6 +5,7 @@
 //	head, keeper, rules   the value, the loop that reads and writes it, and that loop's decisions
 //	wait                  the countdown
 //	horizon, share, term  how far a Raft leader may promise, how members pass that on, and the leader's checks
+//	pledge                the promises that are in flight
 //	roll, exits, strike   the roll of voters, the proofs of their exits, and what follows from them
 //	owner                 a bootstrap's claim, a saver's questions, and the close
 //	meet, find            how replicas and remote clients find the cell
@@ -38,8 +39,8 @@ package head
 //  2. Its writer counts Wait from before the write, and only if the write is known to have succeeded. That gives the
 //     horizon. A Raft leader extends a session, confirms a read, or admits a command that does more than unlock, only
 //     while the longest lease plus the longest lock-delay would end before the horizon. It takes both from its state
-//     when its term begins, raises them before it admits a longer one, and lowers them only when its state has every
-//     command that it has admitted. The leases of caches and reads are shorter than the least that it assumes. An unlock
+//     when its term begins, raises them before it admits a longer one, and lowers them only to what covers its state and
+//     every command in flight. The leases of caches and reads are shorter than the least that it assumes. An unlock
 //     can pass the lock to a waiter, but only for the lease that the waiter has already.
 //  3. Each writer takes off only the time for which it has itself seen the head that it replaces: from the return of its
 //     first read of that version until before its swap. Only one write replaces a version, so these times do not
@@ -85,7 +86,7 @@ package head
 //
 //  11. A Raft leader puts a roll into the head. It has the voters, the leader's stamp, and Owed: the longest lease of a
 //     session that is not held by a listed voter's process, plus the longest lock-delay of any lock. The roll covers the
-//     leader's state and all that its term has admitted. It shrinks only when the state has all that was admitted.
+//     leader's state and all that its term has admitted. It shrinks only to what covers the state and all in flight.
 //  12. A stamp is a number, and each proof of an exit carries the last stamp of that replica. A Raft leader raises its stamp
 //     before its term begins, and before it adds a voter or makes a promise that its roll lacks. It goes on only when no
 //     proof can have the earlier stamp. That needs no store. Each stamp of a term is above those of earlier terms, and that

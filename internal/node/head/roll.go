@@ -9,7 +9,6 @@ import (
 
 	"github.com/chubbygo/chubby/internal/base/life"
 	"github.com/chubbygo/chubby/internal/base/pace"
-	"github.com/chubbygo/chubby/internal/protocol/cache"
 	"github.com/chubbygo/chubby/internal/protocol/witness"
 	"github.com/chubbygo/chubby/internal/state"
 	"github.com/chubbygo/chubby/internal/state/command"
@@ -67,19 +66,15 @@ func (l *Lease) rollAge() time.Duration {
 	return time.Since(*l.rolledAt.Load())
 }
 
-// admitToRoll reports whether a command may promise this lease and lock-delay. It does not wait for the store.
-func (t *Term) admitToRoll(raw []byte, lease, delay time.Duration) bool {
-	if !t.keepsRoll() || lease == 0 && delay == 0 {
+// admitToRoll reports whether a command may make this promise. It does not wait for the store.
+func (t *Term) admitToRoll(p pledge) bool {
+	if !t.keepsRoll() {
 		return true
 	}
 	r := &t.roll.mu
 	r.Lock()
 	defer r.Unlock()
-	owed := promise{r.owed.lease, max(r.owed.delay, delay)}
-	if lease > 0 && !slices.Contains(r.voters, command.OpeningReplica(raw)) {
-		owed.lease = max(owed.lease, lease, cache.LeaderLease)
-	}
-	return t.setRollLocked(r.voters, owed)
+	return t.setRollLocked(r.voters, p.addTo(r.owed, r.voters))
 }
 
 // Enroll reports whether a member may get a vote. From this call until the vote is committed,
@@ -98,23 +93,27 @@ func (t *Term) Enroll(id raft.ServerID) bool {
 	})
 }
 
-// countRoll takes the roll from the state. It reports false while a command or a change of members is in flight.
+// countRoll takes the roll from the state. It reports false while a change of members is in flight, or a promise that
+// the new roll would lack.
 func (t *Term) countRoll() bool {
 	r := &t.roll.mu
 	r.Lock()
 	defer r.Unlock()
 	voters, isCommitted := t.leader.Voters()
-	if !isCommitted || r.announced != 0 && !t.leader.IsIdle() {
+	if !isCommitted {
 		return false
 	}
 	slices.Sort(voters)
+	open := t.open.list()
 	root := t.leader.Root()
 	_, delay := root.LongestPromises()
 	owed := promise{delay: millis(delay)}
 	for s := range root.Sessions() {
-		if !slices.Contains(voters, command.ReplicaOf(s.Node, root.SessionNonce(s.ID))) {
-			owed.lease = max(owed.lease, millis(s.Lease), cache.LeaderLease)
-		}
+		session := pledge{promise{lease: millis(s.Lease)}, command.ReplicaOf(s.Node, root.SessionNonce(s.ID))}
+		owed = session.addTo(owed, voters)
+	}
+	if slices.ContainsFunc(open, func(p pledge) bool { return p.addTo(owed, voters) != owed }) {
+		return false
 	}
 	return t.leader.Stands() && t.setRollLocked(voters, owed)
 }

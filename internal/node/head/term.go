@@ -2,19 +2,17 @@ package head
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/chubbygo/chubby/internal/base/life"
 	"github.com/chubbygo/chubby/internal/state"
-	"github.com/chubbygo/chubby/internal/state/command"
 )
 
 // Leader is what a Term asks of the Raft leader. Its methods do not block, and may be called concurrently.
 type Leader interface {
 	Root() *state.State
-	// IsIdle reports whether Root has every command that Admit has allowed.
-	IsIdle() bool
 	// Stands reports whether the node still leads in the term.
 	Stands() bool
 	// Voters returns the voters without the witness, and whether Raft's configuration is certainly committed.
@@ -29,6 +27,7 @@ type Term struct {
 	number uint64
 	ctx    context.Context // ends with the term
 	roll   rollKeeper
+	open   openPledges
 }
 
 // NewTerm returns nil if l is nil. The Raft leader calls Begin, and then Run.
@@ -36,7 +35,11 @@ func (l *Lease) NewTerm(ctx context.Context, number uint64, leader Leader) *Term
 	if l == nil {
 		return nil
 	}
-	return &Term{lease: l, leader: leader, number: number, ctx: ctx, roll: rollKeeper{changed: make(chan struct{}, 1)}}
+	return &Term{
+		lease: l, leader: leader, number: number, ctx: ctx,
+		roll: rollKeeper{changed: make(chan struct{}, 1)},
+		open: openPledges{counts: make(map[pledge]int)},
+	}
 }
 
 // Begin takes the promises of earlier terms from the state. Call it when the term's barrier is applied, and before the
@@ -48,7 +51,9 @@ func (t *Term) Begin() bool {
 	if !t.awaitRoll(t.countRoll) {
 		return false
 	}
-	t.countPromises(func() bool { return true })
+	t.lease.mu.Lock()
+	defer t.lease.mu.Unlock()
+	t.lease.mu.promise = t.statePromise()
 	return true
 }
 
@@ -62,22 +67,31 @@ func (t *Term) Run() {
 	rolling.Go(t.runRoll)
 	l := t.lease
 	for life.Sleep(t.ctx, recountTime) {
-		t.countPromises(func() bool { return l.mu.promise.sum() > usualLease && t.leader.IsIdle() }) // The state lacks what is in flight.
+		t.lowerPromise()
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.promise = promise{}
 }
 
-// countPromises takes the term's promises from its state, if that is due.
-func (t *Term) countPromises(isDue func() bool) {
+// lowerPromise takes the term's promise from its state again, unless a longer one is in flight.
+func (t *Term) lowerPromise() {
 	l := t.lease
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if isDue() {
-		lease, delay := t.leader.Root().LongestPromises()
-		l.mu.promise = promise{millis(lease), millis(delay)}
+	if l.mu.promise.sum() <= usualLease {
+		return
 	}
+	open := t.open.list()
+	lower := t.statePromise()
+	if !slices.ContainsFunc(open, func(p pledge) bool { return p.lease > max(lower.lease, usualLease) || p.delay > lower.delay }) {
+		l.mu.promise = lower
+	}
+}
+
+func (t *Term) statePromise() promise {
+	lease, delay := t.leader.Root().LongestPromises()
+	return promise{millis(lease), millis(delay)}
 }
 
 func millis(n uint64) time.Duration { return time.Duration(n) * time.Millisecond }
@@ -119,22 +133,28 @@ func (t *Term) AwaitCover() {
 }
 
 // Admit reports whether the horizon allows the lease or the lock-delay of a command. If not, only
-// that command waits for the next renewal.
-func (t *Term) Admit(raw []byte) bool {
+// that command waits for the next renewal. Either way, Admit adds the command's promise to the
+// pledges of its entry, which the caller must pass to Settle.
+func (t *Term) Admit(raw []byte, pledges *Pledges) bool {
 	if t == nil {
 		return true
 	}
-	l := t.lease
-	lease, delay := command.Promises(raw)
-	if !t.admitToRoll(raw, millis(lease), millis(delay)) {
-		return false
-	}
-	if millis(lease) <= usualLease && delay == 0 {
+	asked := pledgeOf(raw)
+	if asked == (pledge{}) {
 		return true
 	}
+	t.open.add(asked, 1) // This comes first, so that no count can undo what the following lines raise.
+	*pledges = append(*pledges, asked)
+	if !t.admitToRoll(asked) {
+		return false
+	}
+	if asked.lease <= usualLease && asked.delay == 0 {
+		return true
+	}
+	l := t.lease
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	p := promise{max(l.mu.promise.lease, millis(lease)), max(l.mu.promise.delay, millis(delay))}
+	p := promise{max(l.mu.promise.lease, asked.lease), max(l.mu.promise.delay, asked.delay)}
 	l.wishLocked(p.sum())
 	ok := l.allowsLocked(p)
 	if ok {

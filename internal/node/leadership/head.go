@@ -12,7 +12,6 @@ import (
 type headLeader struct{ *Term }
 
 func (l headLeader) Root() *state.State { return l.node.Root() }
-func (l headLeader) IsIdle() bool       { return l.node.Log.Idle() }
 
 func (l headLeader) Voters() (ids []string, isCommitted bool) {
 	conf, isCommitted := l.changer.checkedConfiguration()

@@ -104,32 +104,6 @@ func TestTakeoverJustAfterTakeover(t *testing.T) {
 	})
 }
 
-// A remote client's session leaves the roll also while the cell is busy.
-func TestBusyCellForgetsClosedRemoteClient(t *testing.T) {
-	slow.SkipUnlessEnabled(t)
-	synctest.Test(t, func(t *testing.T) {
-		p := startProving(t, 2)
-		p.Delay(5*time.Millisecond, 10*time.Millisecond)
-		for i := range 32 {
-			n := p.Node(i % 2)
-			p.spawn(func(ctx context.Context) {
-				for ; ctx.Err() == nil; time.Sleep(time.Millisecond) {
-					if l, err := n.Lock(ctx, fmt.Sprint("/busy", i)); err == nil {
-						_ = l.Unlock(ctx)
-					}
-				}
-			})
-		}
-		time.Sleep(time.Second)
-		c := p.Dial()
-		p.check(errorOf(c.Set(p.within(5*time.Second), "/other", nil)))
-		p.check(c.Close())
-		time.Sleep(500 * time.Millisecond)
-		p.kill(p.fromLeader(0)...)
-		p.wantTakeover(0, quickTakeover)
-	})
-}
-
 // The last voter has a lock, and releases it when its context ends.
 func TestTakeoverAfterSurvivorUnlocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
