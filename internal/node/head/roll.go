@@ -93,8 +93,7 @@ func (t *Term) Enroll(id raft.ServerID) bool {
 	})
 }
 
-// countRoll takes the roll from the state. It reports false while a change of members is in flight, or a promise that
-// the new roll would lack.
+// countRoll takes the roll from the state and the commands in flight. It reports false while a change of members is in flight.
 func (t *Term) countRoll() bool {
 	r := &t.roll.mu
 	r.Lock()
@@ -112,8 +111,12 @@ func (t *Term) countRoll() bool {
 		session := pledge{promise{lease: millis(s.Lease)}, command.ReplicaOf(s.Node, root.SessionNonce(s.ID))}
 		owed = session.addTo(owed, voters)
 	}
-	if slices.ContainsFunc(open, func(p pledge) bool { return p.addTo(owed, voters) != owed }) {
-		return false
+	inState := owed
+	for _, p := range open {
+		owed = p.addTo(owed, voters)
+	}
+	if owed != inState { // Such a promise may fail, or have ended already, and no event would follow.
+		life.Wake(t.roll.changed)
 	}
 	return t.leader.Stands() && t.setRollLocked(voters, owed)
 }

@@ -2,7 +2,6 @@ package head
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -74,7 +73,7 @@ func (t *Term) Run() {
 	l.mu.promise = promise{}
 }
 
-// lowerPromise takes the term's promise from its state again, unless a longer one is in flight.
+// lowerPromise takes the term's promise from its state again, and from the commands in flight.
 func (t *Term) lowerPromise() {
 	l := t.lease
 	l.mu.Lock()
@@ -84,9 +83,11 @@ func (t *Term) lowerPromise() {
 	}
 	open := t.open.list()
 	lower := t.statePromise()
-	if !slices.ContainsFunc(open, func(p pledge) bool { return p.lease > max(lower.lease, usualLease) || p.delay > lower.delay }) {
-		l.mu.promise = lower
+	for _, p := range open { // Only Admit may raise the promise, because it asks the horizon.
+		lower.lease = max(lower.lease, min(p.lease, l.mu.promise.lease))
+		lower.delay = max(lower.delay, min(p.delay, l.mu.promise.delay))
 	}
+	l.mu.promise = lower
 }
 
 func (t *Term) statePromise() promise {

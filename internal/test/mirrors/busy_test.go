@@ -12,17 +12,19 @@ import (
 	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
-// startBusy starts a pair whose Raft leader always has a log entry in flight.
+// startBusy starts a pair whose Raft leader always has a log entry in flight. Each entry asks in vain for a lock with
+// a short lock-delay, so a promise that the state lacks is always in flight too.
 func startBusy(t *testing.T) proving {
 	p := startProving(t, 2)
-	p.Delay(20*time.Millisecond, 20*time.Millisecond)
 	n := p.Leader()
-	for i := range 3 {
+	p.check(errorOf(n.Lock(p.within(time.Second), "/busy")))
+	p.Delay(20*time.Millisecond, 20*time.Millisecond)
+	for range 3 {
+		s, err := n.NewSession(p.within(time.Second), chubby.SessionOptions{})
+		p.check(err)
 		p.spawn(func(ctx context.Context) {
-			for ctx.Err() == nil {
-				if l, err := n.Lock(ctx, fmt.Sprint("/busy", i)); err != nil || l.Unlock(ctx) != nil {
-					time.Sleep(10 * time.Millisecond)
-				}
+			for ; ctx.Err() == nil; time.Sleep(time.Millisecond) {
+				_, _ = s.TryLock(ctx, "/busy", chubby.LockDelay(100*time.Millisecond))
 			}
 		})
 		time.Sleep(113 * time.Millisecond) // Callers that begin together share each entry.
@@ -37,7 +39,7 @@ func TestBusyCellForgetsClosedRemoteClient(t *testing.T) {
 		c := p.Dial()
 		p.check(errorOf(c.Set(p.within(5*time.Second), "/other", nil)))
 		p.check(c.Close())
-		time.Sleep(500 * time.Millisecond)
+		time.Sleep(3 * time.Second) // The roll is counted at least every 2 s.
 		p.kill(p.fromLeader(0)...)
 		p.wantTakeover(0, quickTakeover)
 	})
@@ -57,7 +59,7 @@ func TestBusyCellForgetsEndedLockDelay(t *testing.T) {
 		if wait() < time.Minute {
 			t.Fatalf("Wait is %v just after a lock-delay of a minute", wait())
 		}
-		time.Sleep(70 * time.Second)
+		time.Sleep(100 * time.Second) // 20 s until it is forgotten, and then Wait runs down.
 		if wait() > 30*time.Second {
 			t.Errorf("Wait is still %v", wait())
 		}
