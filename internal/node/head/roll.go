@@ -28,7 +28,7 @@ const firstStamp = 1
 
 // rollKeeper is a term's Roll. It covers the state, and all that the term has admitted.
 type rollKeeper struct {
-	changed chan struct{} // cap 1: the voters may have changed, or a session has ended
+	changed chan struct{} // cap 1: the voters may have changed, a session has ended, or a count has met a promise in flight
 	mu      struct {
 		sync.Mutex
 		stamp, announced uint64
@@ -132,7 +132,7 @@ func (t *Term) awaitRoll(try func() bool) bool {
 }
 
 // runRoll shrinks the roll after a change of members or the end of a session, and while lock-delays may have ended.
-// Each new roll costs a write of the head, so the pauses grow while remote clients keep coming and going.
+// Each new roll costs a write of the head, so the pauses grow while remote clients or promises in flight keep waking it.
 func (t *Term) runRoll() {
 	for pause := (pace.Backoff{Min: pace.Retry, Max: 2 * time.Second}); t.keepsRoll(); {
 		select {
@@ -163,7 +163,7 @@ func (t *Term) NoteMembers() {
 	}
 }
 
-// NoteEvents lets the roll shrink at once, so that a command such as "chubby set" delays no takeover after it.
+// NoteEvents lets the roll shrink without a timer, so that a command such as "chubby set" delays no takeover after it.
 func (t *Term) NoteEvents(events []state.Event) {
 	if t.keepsRoll() && t.owes() && slices.ContainsFunc(events, func(e state.Event) bool { return e.Kind == state.SessionEnded }) {
 		life.Wake(t.roll.changed)

@@ -39,7 +39,7 @@ func TestBusyCellForgetsClosedRemoteClient(t *testing.T) {
 		c := p.Dial()
 		p.check(errorOf(c.Set(p.within(5*time.Second), "/other", nil)))
 		p.check(c.Close())
-		time.Sleep(3 * time.Second) // The roll is counted at least every 2 s.
+		time.Sleep(3 * time.Second) // Under this load, the pause between two counts of the roll can grow to 2 s.
 		p.kill(p.fromLeader(0)...)
 		p.wantTakeover(0, quickTakeover)
 	})
