@@ -12,6 +12,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/chubbytest"
+	"github.com/chubbygo/chubby/internal/test/slow"
 	"github.com/chubbygo/chubby/recipes"
 )
 
@@ -112,6 +113,7 @@ func even(t *testing.T, counts map[string]int, instances, parts int) {
 // When 100 workers share 1,000 pieces of work (shards), no piece ever has two workers at once, and
 // every piece has a worker again after each restart, crash or partition.
 func TestShardsKeepOneOwnerThroughFaults(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	const instances, parts = 100, 1000
 	inBubble(t, func(t *testing.T, cell *chubbytest.Cell) {
 		cell.Leader()

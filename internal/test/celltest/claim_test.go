@@ -213,6 +213,7 @@ func TestClaimOfClientAllowsDeliberateStart(t *testing.T) {
 // A pair starts without its volumes, and no client runs. The register knows the cell, so both nodes wait and say why,
 // also while the register is down. With their volumes they need no register. After its deletion they start empty.
 func TestEmptyPairHeedsWitness(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := new(register)

@@ -52,6 +52,7 @@ func (z zoneLayout) awaitVotes(t *testing.T, cell *chubbytest.Cell, want map[str
 // A cell without disks spreads its Raft votes over three availability zones, so that the cell keeps
 // its data when a whole zone loses power.
 func TestCellSurvivesLossOfAnyZone(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	skipIfShort(t)
 	t.Parallel()
 	for _, c := range []struct {

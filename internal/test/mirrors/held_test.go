@@ -340,6 +340,7 @@ func TestRefusedValueIsNamed(t *testing.T) {
 
 // With Join, several voters wait for the store once, and report the risk until it has their writes. One voter waits on.
 func TestJoinConfirmsFromQuorumWithoutStore(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	inBubble(t, "one voter", func(t *testing.T) {
 		h := startHolding(t, 1, expecting(1))
 		h.cutStore(true)
@@ -391,6 +392,7 @@ func TestPromiseFollowsSyncOfRaftLeader(t *testing.T) {
 
 // Only a follower reaches the store. It saves, and the other members learn of that.
 func TestFollowerReleasesWhatItHasSaved(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	for _, size := range []int{2, 3} {
 		inBubble(t, size, func(t *testing.T) {
 			h := startHolding(t, size)

@@ -157,6 +157,7 @@ func TestLeaderWithoutValuePassesUnsavedProgress(t *testing.T) {
 
 // A write waits for the store, while its Client sends more commands than a session's window has. The write then succeeds.
 func TestLocksPassWaitingWrite(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	synctest.Test(t, func(t *testing.T) {
 		h := startHolding(t, 1)
 		for _, c := range []*chubby.Client{h.Node(0).Client, h.Dial()} {
@@ -175,6 +176,7 @@ func TestLocksPassWaitingWrite(t *testing.T) {
 
 // A remote client loses its connection while its write waits. The result stays certain, unless the write's number has given way.
 func TestWaitingWriteOutlastsConnection(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	for locks, want := range map[int]error{10: nil, 600: chubby.ErrUncertain} {
 		inBubble(t, locks, func(t *testing.T) {
 			h := startHolding(t, 1)

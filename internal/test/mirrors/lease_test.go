@@ -215,6 +215,7 @@ func TestMembersShareHorizon(t *testing.T) {
 // A cell is cut off from the store and from its replacement. One follower is paused with its clock meanwhile, as a
 // virtual machine is. Its horizon is then too late, but does not prolong the lease of the Raft leader.
 func TestFrozenFollowerMovesNoHorizon(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	synctest.Test(t, func(t *testing.T) {
 		old := startWithoutJoin(t, new(memmirror.Store), 3).fill()
 		leader := old.Index(old.Leader())
@@ -231,6 +232,7 @@ func TestFrozenFollowerMovesNoHorizon(t *testing.T) {
 // Only the head is deleted, as the manual advises after a lost secret. The saved state still has the lock of a remote
 // client with a long lease. The next cell outwaits that lease.
 func TestDeletedHeadForgetsNoSavedLease(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	for _, end := range []string{"close", "crash"} {
 		inBubble(t, end, func(t *testing.T) {
 			old := startWithoutJoin(t, new(memmirror.Store), 1).fill()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/chubbygo/chubby"
 	"github.com/chubbygo/chubby/internal/test/memmirror"
+	"github.com/chubbygo/chubby/internal/test/slow"
 )
 
 // The tests in this file are about the second replica of a cell without Join.
@@ -100,6 +101,7 @@ func TestSecondReplicaVotesWithOtherOptions(t *testing.T) {
 
 // The Raft leader blames Advertise for a replica that it cannot reach, but not for replicas that join and crash.
 func TestOnlyWrongAddressIsBlamedOnAdvertise(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	synctest.Test(t, func(t *testing.T) {
 		g := startWithoutJoin(t, new(memmirror.Store), 1).fill()
 		isBlamedWithin := func(d time.Duration) bool {

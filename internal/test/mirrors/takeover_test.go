@@ -172,6 +172,7 @@ func TestShortSessionsHideNoRenewal(t *testing.T) {
 
 // One log line of the next cell names the cause of a slow takeover, which takes no longer than that cause demands.
 func TestSlowTakeoverIsExplained(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	const s = time.Second
 	for _, tt := range []struct {
 		cause       string
@@ -471,6 +472,7 @@ func TestTakeoverOutwaitsRemoteCache(t *testing.T) {
 // A saver that is on no roll outlives all voters, and its save lands after the next cell has loaded the keys. The store
 // has refused that bootstrap's touch, and the saver has renewed the head less than 5 s ago. It must not show the write.
 func TestSaverOffRollReleasesNothingAfterTakeover(t *testing.T) {
+	slow.SkipUnlessEnabled(t)
 	lead := func(p proving) {
 		p.check(p.Node(1).TransferLeadership(p.within(5*time.Second), "n0"))
 		time.Sleep(7 * time.Second) // The head gets a roll.
