@@ -195,13 +195,16 @@ func (s *twinSites) shrink(c twinCase) twinCase {
 
 // run sends the case's request to a host, and returns what the handler saw and the client got.
 func (s *twinSites) run(c twinCase, host string) map[string]string {
-	x := &twinRun{twinCase: c, received: make(chan struct{})}
+	x := &twinRun{twinCase: c, received: make(chan struct{}), returned: make(chan struct{})}
 	s.current.Store(x)
 	client := s.byVersions[cmp.Or(c["versions"], allVersions[0])].client
 	if c["end"] == "early panic" {
 		client.CloseIdleConnections() // on a used connection, the client would repeat the request
 	}
 	x.ask(client, host)
+	// The handler may learn only 50 ms later that its client has left, because net/http drains a closed
+	// response for that long. synctest.Wait alone would let no time pass.
+	x.note("returned", closesSoon(x.returned))
 	synctest.Wait()
 	x.note("calls", x.calls.Load())
 	if file := x.file.Load(); file != nil {
@@ -220,6 +223,7 @@ type twinRun struct {
 	twinCase
 	facts    sync.Map
 	received chan struct{}          // closed when the client has the header of the response
+	returned chan struct{}          // closed when the first call of the handler has ended
 	calls    atomic.Int64           // of the handler
 	file     atomic.Pointer[string] // the temporary file of the handler's form
 }
@@ -248,7 +252,9 @@ func (x *twinRun) wrap(h http.Handler) http.Handler {
 
 func (x *twinRun) serve(w http.ResponseWriter, r *http.Request) {
 	c := x.twinCase
-	x.calls.Add(1)
+	if x.calls.Add(1) == 1 {
+		defer close(x.returned)
+	}
 	_, hasDeadline := r.Context().Deadline()
 	x.note("saw request", r.Method, r.Host, r.RequestURI, r.URL, r.ContentLength, hasDeadline)
 	for name, values := range r.Header {
