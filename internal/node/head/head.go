@@ -34,7 +34,8 @@ const (
 	Closed  Phase = "closed"
 )
 
-// Checkpoint says how far the saved keys have followed their cell. The head only carries it.
+// Checkpoint says how far the saved keys have followed their cell. The head only carries it. The save at
+// Epoch and Index has every key up to the index Covers, which was current at Time.
 type Checkpoint struct {
 	Epoch, Index, Covers uint64
 	Time                 time.Time
@@ -56,8 +57,8 @@ type Head struct {
 	lease
 	roll
 	Credentials  []string `json:",omitempty"` // the Config.Credentials of By, or anyCredentials
-	Voters       []string `json:",omitempty"` // their addresses
-	DoubtedTwice bool     `json:",omitempty"` // of a doubted or dead head
+	Voters       []string `json:",omitempty"` // their addresses; a waiting replica asks them before it writes dead
+	DoubtedTwice bool     `json:",omitempty"` // the head has stayed doubted for 6 s, and dies 4.5 s later
 	Renewals     uint64   `json:",omitempty"` // how often cells have renewed the head; see "A paused cell" in argument.go
 	SavesFirst   bool     `json:",omitempty"` // the cell confirms only writes that it has saved; only for reports
 

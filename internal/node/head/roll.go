@@ -17,8 +17,8 @@ import (
 // Roll names all who can grant in a cell without Join, and bounds what outlives them. A Raft leader with
 // ReleaseOnCrash puts it into the mirror's head; see steps 11 to 15 of the argument.
 type Roll struct {
-	Stamp  uint64 // the term, and in the lower half how often the roll has grown in it
-	Voters []string
+	Stamp  uint64        // the term, and in the lower half how often the roll has grown in it
+	Voters []string      // their server IDs
 	Owed   time.Duration `json:",omitempty"` // the longest lease of anybody else, plus Delay
 	Delay  time.Duration `json:",omitempty"` // the longest lock-delay
 }

@@ -283,6 +283,10 @@ func (s *survivalSearch) run(states, zones string, size int) (starts int) {
 // In a cell without disks, no membership change makes the cell survive less than before, the
 // changes end with the best voters, and a new member waits exactly while a pending change would let
 // one more voter fail.
+//
+// The search starts from every cell of up to six members in zones, or nine without zones. It follows the
+// Raft leader's changes, the timers, and one further failure of a member or a zone. Without
+// CHUBBYTEST_SLOW, the cells have two members fewer. -fleet-members sets another size.
 func TestVotesMaximizeSurvival(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")

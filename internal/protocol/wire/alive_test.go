@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// The ids of keepalive frames are those of docs/internals/format.md.
+// The ids of keepalive frames keep their released bits.
 func TestAliveIDs(t *testing.T) {
 	for id, alive := range map[uint64]Alive{
 		0:            {},

@@ -3,7 +3,7 @@ package command
 import "github.com/chubbygo/chubby/internal/base/codec"
 
 // layout has the bytes of a command after its version and kind. They reach disk: never change the order
-// of fields or flags. docs/internals/format.md describes the same bytes. Only a decoder uses old and known.
+// of fields or flags. testdata/golden.txt has samples. Only a decoder uses old and known.
 func (m *Command) layout(c *codec.Coder, old *reusable, known func(path []byte) string) {
 	switch m.Kind {
 	case KindBarrier, KindProbe:

@@ -1,4 +1,6 @@
 // Package attack lets strangers loose on cells of its own: on loopback, and bounded in number and time.
+// The attacks must change neither the Raft leader, the term nor the keys, and goroutines and memory must
+// return to their baseline.
 package attack
 
 import (
