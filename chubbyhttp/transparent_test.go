@@ -204,7 +204,11 @@ func (s *twinSites) run(c twinCase, host string) map[string]string {
 	x.ask(client, host)
 	// The handler may learn only 50 ms later that its client has left, because net/http drains a closed
 	// response for that long. synctest.Wait alone would let no time pass.
-	x.note("returned", closesSoon(x.returned))
+	select {
+	case <-x.returned:
+	case <-time.After(5 * time.Second): // longer than the handler waits for anything
+		x.note("handler", "has not returned")
+	}
 	synctest.Wait()
 	x.note("calls", x.calls.Load())
 	if file := x.file.Load(); file != nil {

@@ -58,7 +58,7 @@ type Head struct {
 	roll
 	Credentials  []string `json:",omitempty"` // the Config.Credentials of By, or anyCredentials
 	Voters       []string `json:",omitempty"` // their addresses; a waiting replica asks them before it writes dead
-	DoubtedTwice bool     `json:",omitempty"` // the head has stayed doubted for 6 s, and dies 4.5 s later
+	DoubtedTwice bool     `json:",omitempty"` // of a doubted or dead head without Leased: it was doubted for 6 s, and may die 4.5 s later
 	Renewals     uint64   `json:",omitempty"` // how often cells have renewed the head; see "A paused cell" in argument.go
 	SavesFirst   bool     `json:",omitempty"` // the cell confirms only writes that it has saved; only for reports
 

@@ -17,7 +17,7 @@ import (
 
 type horizonAnswer struct {
 	Left   *time.Duration // until the horizon; nil with Join
-	Wanted time.Duration  // what the next renewal must cover
+	Wanted time.Duration  // how long a promise the next renewal must leave room for
 	Paused bool
 
 	Renewals uint64 `json:",omitempty"` // of the head as the member has last renewed it

@@ -26,7 +26,7 @@ const (
 type lease struct {
 	Follows string        `json:",omitempty"` // the Nonce of the head that this one, or a burst of writes, has replaced
 	Leased  bool          `json:",omitempty"` // no member has Join, so each obeys Wait
-	Wait    time.Duration `json:",omitempty"` // the time until a takeover
+	Wait    time.Duration `json:",omitempty"` // how long after this write somebody may still hold a lock
 }
 
 // term returns how long a cell works without the store. Three voters survive a crash by themselves, so

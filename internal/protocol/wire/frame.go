@@ -12,10 +12,10 @@ import (
 type Purpose uint8
 
 const (
-	Control  Purpose = iota + 1 // votes, heartbeats and calls that must not wait: confirm rounds, KeepAlives
-	Append                      // AppendEntries, ordered and pipelined
+	Control  Purpose = iota + 1 // votes, pre-votes, TimeoutNow, heartbeats and calls that must not wait: confirm rounds, KeepAlives
+	Append                      // AppendEntries, ordered and pipelined, and commit notices
 	Snapshot                    // one InstallSnapshot at a time
-	RPC                         // forwarded commands, read index, everything else between nodes and clients
+	RPC                         // forwarded commands, read index, everything else between nodes
 	Found                       // questions of those who do not know the cell yet
 	Client                      // calls of a dialled client, and what the member pushes to it
 	Relay                       // whatever the dialler has to say to a third member
@@ -106,7 +106,7 @@ const (
 	TypeTimeoutNow                   // TimeoutNowRequest
 	TypeSnapshot                     // InstallSnapshotRequest; its chunks follow
 	TypeChunk                        // bytes of the snapshot
-	TypePart                         // the beginning of an answer; more of it follows under the same id
+	TypePart                         // a part of an answer to a client; more follows under the same id, up to an answer or an error
 	TypePush                         // a push kind (one byte) and what it tells; the member speaks first
 )
 

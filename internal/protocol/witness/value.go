@@ -15,7 +15,7 @@ const valueBytesMax = 4 << 10
 // the fields up to Free, and drop the others when they write. So the zero value of each other field
 // claims nothing.
 type registerValue struct {
-	Cell    string          // the cell's id
+	Cell    string          // the cell's id, in hexadecimal
 	Witness raft.ServerID   // the witness's server id in raft's configuration
 	Term    uint64          // the term in which the holders were named
 	Holders []raft.ServerID // the nodes that have all that the witness acknowledged, sorted
